@@ -190,3 +190,12 @@ func (c *Client) CheckSchemaRegistry(ctx context.Context) (*answer.SchemaRegistr
 	}
 	return result, nil
 }
+
+// CheckProviders makes all brokers contact their identity providers, and returns the results.
+func (c *Client) CheckProviders(ctx context.Context) (*answer.Providers, error) {
+	result := new(answer.Providers)
+	if err := c.callJSON(ctx, "CLUSTER PROVIDERS", result); err != nil {
+		return nil, fmt.Errorf("check the identity providers: %w", err)
+	}
+	return result, nil
+}

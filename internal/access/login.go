@@ -11,9 +11,11 @@ import (
 	"github.com/nats-io/nkeys"
 )
 
+const tokenPrefix = "tl_"
+
 // NewToken returns a random token, and its stored form.
 func NewToken() (token, stored string) {
-	token = "tl_" + rand.Text() + rand.Text()
+	token = tokenPrefix + rand.Text() + rand.Text()
 	return token, hashToken(token)
 }
 
@@ -30,7 +32,7 @@ func IsNKey(text string) bool {
 
 // Credential identifies one way in which a user logs in. It changes when the secret is replaced.
 type Credential struct {
-	Method string // "password", "token", "nkey" or "certificate"; empty: the client is anonymous
+	Method string // "password", "token", "nkey", "certificate" or "identity"; empty: the client is anonymous
 	ID     string
 }
 
@@ -46,6 +48,9 @@ func (u *User) Credentials() (all []Credential) {
 			all = append(all, c)
 		}
 	}
+	for _, id := range u.Identities {
+		all = append(all, id.Credential())
+	}
 	return all
 }
 
@@ -55,6 +60,7 @@ type Proof struct {
 	Token                  string
 	User, Password         string
 	OrToken                bool              // Password may be the user's token
+	HasJWT                 bool              // it has sent the JWT of a NATS operator's user, which never counts
 	Scram                  *Scram            // stands for Password; may be nil
 	Certificate            *x509.Certificate // verified by TLS; may be nil
 }

@@ -21,6 +21,32 @@ func ParsePlain(message string) Proof {
 	return Proof{User: parts[1], Password: parts[2], OrToken: true}
 }
 
+// ParseOAuthBearer returns the proof in a message of SASL OAUTHBEARER (RFC 7628). The extension user, or else the authorization
+// identity, chooses among several users. Other extensions are ignored.
+func ParseOAuthBearer(message string) (p Proof, ok bool) {
+	message, isComplete := strings.CutSuffix(message, "\x01\x01")
+	header, pairs, _ := strings.Cut(message, ",\x01")
+	binding, name, _ := strings.Cut(header, ",")
+	p.User = strings.TrimPrefix(name, "a=")
+	for pair := range strings.SplitSeq(pairs, "\x01") {
+		switch key, value, _ := strings.Cut(pair, "="); key {
+		case "auth":
+			p.Token = BearerToken(value)
+		case "user":
+			p.User = value
+		}
+	}
+	return p, isComplete && (binding == "n" || binding == "y") && p.Token != ""
+}
+
+// BearerToken returns the token in the value of an Authorization header, or "".
+func BearerToken(value string) string {
+	if scheme, token, _ := strings.Cut(value, " "); strings.EqualFold(scheme, "Bearer") {
+		return strings.TrimSpace(token)
+	}
+	return ""
+}
+
 // The names of SCRAM's mechanisms.
 const (
 	ScramSHA256 = "SCRAM-SHA-256"

@@ -64,7 +64,7 @@ func (s *Set) index(u *User) {
 	if u.Password != nil {
 		s.withPassword = s.withPassword.with(u.Name, u)
 	}
-	if u.canAdminister() {
+	if u.CanAdminister() {
 		s.admins++
 	}
 }
@@ -76,7 +76,7 @@ func (s *Set) unindex(u *User) {
 	if u.Password != nil {
 		s.withPassword = s.withPassword.with(u.Name, nil)
 	}
-	if u.canAdminister() {
+	if u.CanAdminister() {
 		s.admins--
 	}
 }

@@ -12,16 +12,17 @@ import (
 
 // User is the stored form of a user.
 type User struct {
-	Name        string    `json:"name"`
-	ID          string    `json:"id,omitempty"` // see Set.Reference
-	Admin       bool      `json:"admin,omitempty"`
-	Password    *Password `json:"password,omitempty"`
-	Token       string    `json:"token_sha256,omitempty"` // hexadecimal
-	NKey        string    `json:"nkey,omitempty"`         // the public key
-	Certificate string    `json:"certificate,omitempty"`  // a name in the client's certificate
-	Quota       Quota     `json:"quota,omitzero"`
-	Rules       []Rule    `json:"rules,omitempty"`
-	Mirror      string    `json:"mirror,omitempty"` // that has last copied the user from another cluster
+	Name        string     `json:"name"`
+	ID          string     `json:"id,omitempty"` // see Set.Reference
+	Admin       bool       `json:"admin,omitempty"`
+	Password    *Password  `json:"password,omitempty"`
+	Token       string     `json:"token_sha256,omitempty"` // hexadecimal
+	NKey        string     `json:"nkey,omitempty"`         // the public key
+	Certificate string     `json:"certificate,omitempty"`  // a name in the client's certificate
+	Identities  []Identity `json:"identities,omitempty"`
+	Quota       Quota      `json:"quota,omitzero"`
+	Rules       []Rule     `json:"rules,omitempty"`
+	Mirror      string     `json:"mirror,omitempty"` // that has last copied the user from another cluster
 }
 
 // Quota limits a user at each broker. 0 is no limit.
@@ -50,6 +51,7 @@ func (s *Set) Copy(name string) (*User, *errcode.Error) {
 	if u := s.User(name); u != nil && name != Local {
 		own := *u
 		own.Rules = slices.Clone(u.Rules)
+		own.Identities = slices.Clone(u.Identities)
 		return &own, nil
 	}
 	var names []string
@@ -76,7 +78,10 @@ const RulesMax = 800
 
 // CheckChange refuses to store u as the user of a name. nil removes the user.
 func (s *Set) CheckChange(name string, u *User) *errcode.Error {
-	switch keeps := u.canAdminister() || s.hasOtherAdmin(name); {
+	switch keeps := u.CanAdminister() || s.hasOtherAdmin(name); {
+	case !keeps && u != nil && u.Admin && len(u.Identities) > 0:
+		return errcode.New(errcode.BadArgs, "no administrator could log in while the identity provider is down",
+			"give one administrator a password, a token, an nkey or a certificate")
 	case !keeps && s.IsEmpty():
 		return errcode.New(errcode.BadArgs, "the first user must be an administrator who can log in", "add it with --admin and a password")
 	case !keeps:
@@ -92,6 +97,8 @@ func (s *Set) CheckChange(name string, u *User) *errcode.Error {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("the names in the rules of user %s would be too long", name), "use patterns, such as group:shop->")
 	case len(u.Rules) > RulesMax:
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("user %s would have more than %d rules", name, RulesMax), "use patterns, such as topic:orders.>")
+	case len(u.Identities) > IdentitiesMax:
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("user %s would have more than %d identities", name, IdentitiesMax), "use a group of the provider")
 	}
 	for _, c := range u.Credentials() {
 		if other := s.owner(c); other != nil && other.Name != name {
@@ -101,11 +108,13 @@ func (s *Set) CheckChange(name string, u *User) *errcode.Error {
 	return nil
 }
 
-// canAdminister reports whether a user, which may be nil, is an administrator with a credential.
-func (u *User) canAdminister() bool { return u != nil && u.Admin && len(u.Credentials()) > 0 }
+// CanAdminister reports whether a user, which may be nil, is an administrator with a credential that needs no provider.
+func (u *User) CanAdminister() bool {
+	return u != nil && u.Admin && len(u.Credentials()) > len(u.Identities)
+}
 
 func (s *Set) hasOtherAdmin(name string) bool {
-	if s.User(name).canAdminister() {
+	if s.User(name).CanAdminister() {
 		return s.admins > 1
 	}
 	return s != nil && s.admins > 0
@@ -146,8 +155,11 @@ func (u *User) Level7Feature() string {
 	return u.Level9Feature()
 }
 
-// Level9Feature is Level7Feature for the versions before level 9. They would ignore such a rule, and could not delete it.
+// Level9Feature is Level7Feature for the versions before level 9. They would drop an identity, and could not delete such a rule.
 func (u *User) Level9Feature() string {
+	if u != nil && len(u.Identities) > 0 {
+		return "a user with an identity"
+	}
 	if u != nil && slices.ContainsFunc(u.Rules, func(r Rule) bool { return r.Action == Backup }) {
 		return "a rule with the action backup"
 	}

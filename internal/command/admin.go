@@ -70,7 +70,7 @@ type subcommand struct {
 func (c subcommand) String() string { return c.verb.String() + " " + c.word }
 
 func (c subcommand) unknown() *errcode.Error {
-	return badArgs(c.verb, "%s %q is not known", c.verb, c.word)
+	return badArgs(c.verb, "%s %.64q is not known", c.verb, c.word)
 }
 
 // miscounted returns the error for a wrong number of arguments.
@@ -101,6 +101,8 @@ func (c subcommand) parseServer() (request.Admin, *errcode.Error) {
 		return request.ClusterInfo{}, c.noArgs()
 	case "CLUSTER CLIENTS":
 		return request.ListClients{}, c.noArgs()
+	case "CLUSTER PROVIDERS":
+		return request.CheckProviders{}, c.noArgs()
 	case "CLUSTER SCHEMAS":
 		return request.CheckSchemas{}, c.noArgs()
 	case "CLUSTER ELECT":

@@ -3,6 +3,7 @@ package command
 import (
 	"encoding/json"
 	"strconv"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -13,33 +14,36 @@ import (
 // Connect holds the fields of CONNECT's JSON that this server uses. Absent fields keep their defaults, and NATS's other
 // fields are ignored.
 type Connect struct {
-	Verbose    *bool  `json:"verbose,omitempty"`
-	Headers    *bool  `json:"headers,omitempty"`
-	Protocol   int    `json:"protocol"`
-	Lang       string `json:"lang,omitempty"`
-	Name       string `json:"name,omitempty"`
-	Version    string `json:"version,omitempty"`
-	Addresses  bool   `json:"addresses"`
-	Timestamps bool   `json:"timestamps"`
-	Pedantic   *bool  `json:"pedantic,omitempty"`
-	Echo       *bool  `json:"echo,omitempty"`
-	NoReply    bool   `json:"no_responders"`
-	Relay      bool   `json:"relay,omitempty"`          // the client is another broker, on behalf of a client there
-	Address    string `json:"client_address,omitempty"` // with Relay: where the other broker's client is
-	RelayUser  string `json:"relay_user,omitempty"`     // with Relay: its user there
+	Verbose       *bool  `json:"verbose,omitempty"`
+	Headers       *bool  `json:"headers,omitempty"`
+	Protocol      int    `json:"protocol"`
+	Lang          string `json:"lang,omitempty"`
+	Name          string `json:"name,omitempty"`
+	Version       string `json:"version,omitempty"`
+	Addresses     bool   `json:"addresses"`
+	Timestamps    bool   `json:"timestamps"`
+	Pedantic      *bool  `json:"pedantic,omitempty"`
+	Echo          *bool  `json:"echo,omitempty"`
+	NoReply       bool   `json:"no_responders"`
+	Relay         bool   `json:"relay,omitempty"`          // the client is another broker, on behalf of a client there
+	Address       string `json:"client_address,omitempty"` // with Relay: where the other broker's client is
+	RelayUser     string `json:"relay_user,omitempty"`     // with Relay: its user there
+	RelayIdentity string `json:"relay_identity,omitempty"` // with Relay: its identity, for the audit log
 }
 
 // ParseProof returns the credentials in the JSON of CONNECT. Connect does not have them, so that they are neither kept
 // nor passed on.
 func ParseProof(args [][]byte) access.Proof {
 	var sent struct {
-		User, Pass, NKey, Sig string
-		Token                 string `json:"auth_token"`
+		User, Pass, NKey, Sig, JWT string
+		Token                      string `json:"auth_token"`
 	}
 	if len(args) > 0 {
 		_ = json.Unmarshal(args[0], &sent) // a field of another type is absent
 	}
-	return access.Proof{User: sent.User, Password: sent.Pass, NKey: sent.NKey, Signature: sent.Sig, Token: sent.Token}
+	return access.Proof{
+		User: sent.User, Password: sent.Pass, NKey: sent.NKey, Signature: sent.Sig, Token: strings.TrimSpace(sent.Token), HasJWT: sent.JWT != "",
+	}
 }
 
 // ParseConnect parses the JSON of CONNECT. Without JSON, all fields have their defaults.

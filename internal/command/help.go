@@ -29,7 +29,8 @@ var helpTexts = []struct {
 		"  PLUGIN RELOAD partitioner/murmur2\n  PLUGIN LIST broker=1           (of any broker of the cluster)"},
 	{line.Bridge, "shows the bridges to NATS servers.\n  BRIDGE LIST\n  BRIDGE INFO house"},
 	{line.Cluster, "manages the cluster. INFO shows the brokers, and offline or under-replicated partitions.\n" +
-		"  SCHEMAS checks whether this broker can use its schema registry.\n  ELECT runs an unclean leader election, " +
+		"  SCHEMAS checks whether this broker can use its schema registry, and PROVIDERS checks the identity providers.\n" +
+		"  ELECT runs an unclean leader election, " +
 		"which loses the records that only the in-sync replicas had.\n  CONFIRM resumes retention after the metadata was recovered without some brokers.\n" +
 		"  REBALANCE, DRAIN, UNDRAIN, MOVE and REMOVE move replicas. MOVES lists the moves, and CANCEL cancels them.\n" +
 		"  RESTART-CHECK reports whether it is safe to stop a broker. CLIENTS lists the connections of all brokers.\n" +
@@ -72,8 +73,11 @@ var helpTexts = []struct {
 	{line.Ping, "returns PONG when all your earlier publishes have succeeded or failed.\n  PING"},
 	{line.Connect, "sets options of this connection. After CONNECT, the server sends PING when the connection is idle,\n" +
 		"  and the client must reply with PONG.\n  CONNECT {\"verbose\":false}"},
-	{line.Auth, "authenticates the connection. A server with users accepts no other command before it.\n  AUTH alice correct horse"},
-	{line.User, "adds, shows, changes and deletes users. Passwords are percent-encoded.\n  USER ADD root admin=true password=correct%20horse\n" +
+	{line.Auth, "authenticates the connection. A server with users accepts no other command before it.\n" +
+		"  Repeat it with a fresh token of your identity provider before the old token expires.\n  AUTH alice correct horse"},
+	{line.Providers, "lists the identity providers at which you can log in with a browser. It also works before AUTH.\n  PROVIDERS"},
+	{line.User, "adds, shows, changes and deletes users. Passwords and identities are percent-encoded.\n" +
+		"  TEST shows which user a token selects, or which check it fails.\n  USER ADD root admin=true password=correct%20horse\n" +
 		"  USER ADD shop token=true bytes_in=1MiB connections=10\n  USER LIST\n  USER INFO                      (the user of this connection)"},
 	{line.ACL, "adds, shows, tests and deletes the rules that allow or deny what users do.\n  ACL ADD shop produce,consume topic:orders.>\n" +
 		"  ACL ADD shop consume topic:orders.cards deny=true\n  ACL TEST shop consume topic:orders.eu\n  ACL LIST shop"},

@@ -40,6 +40,15 @@ func (c subcommand) parseUser() (request.Admin, *errcode.Error) {
 	case "DELETE":
 		name, err := c.name()
 		return request.DeleteUser{Name: name}, err
+	case "TEST":
+		if len(c.args) == 0 || len(c.args) > 2 {
+			return nil, c.miscounted("<token> [user]")
+		}
+		token, err := url.PathUnescape(c.args[0])
+		if err != nil {
+			return nil, errcode.New(errcode.BadArgs, "the token is not percent-encoded", "write %20 for a space and %25 for %")
+		}
+		return request.TestToken{Token: token, User: strings.Join(c.args[1:], "")}, nil
 	case "ADD", "ALTER":
 		if len(c.args) == 0 || len(c.args) == 1 && c.word == "ALTER" || strings.Contains(c.args[0], "=") {
 			return nil, c.miscounted("<name> <option>=<value>…")
@@ -86,13 +95,34 @@ func setUserOption(r *request.PutUser, option string) (hint string) {
 		r.NKey = &value
 		valid = value == "" || access.IsNKey(value)
 		hint = "nkey is the public key of a user, which begins with U; keep the seed at the client"
+	case complete && (key == "identity" || key == "add_identity" || key == "remove_identity"):
+		r.Identities = cmp.Or(r.Identities, new(request.IdentityChange))
+		valid = setIdentityOption(r.Identities, key, value)
+		hint = access.IdentityUsage
 	default:
-		hint = "use admin=, password=, token=, nkey=, certificate=, bytes_in=, bytes_out= or connections="
+		hint = "use admin=, password=, token=, nkey=, certificate=, identity=, add_identity=, remove_identity=, bytes_in=, bytes_out= or connections="
 	}
 	if valid {
 		return ""
 	}
 	return hint
+}
+
+func setIdentityOption(change *request.IdentityChange, key, value string) (valid bool) {
+	if key == "identity" {
+		change.Replaces = true
+		if value == "" {
+			return true
+		}
+	}
+	text, _ := url.PathUnescape(value) // an empty text is no identity
+	id, valid := access.ParseIdentity(text)
+	if key == "remove_identity" {
+		change.Remove = append(change.Remove, id)
+	} else {
+		change.Add = append(change.Add, id)
+	}
+	return valid
 }
 
 func (c subcommand) parseACL() (request.Admin, *errcode.Error) {

@@ -84,6 +84,7 @@ func (e *examination) checks() []namedCheck {
 		{"bridges", d.bridges},
 		{"mirrors", d.mirrors},
 		{"schemas", d.schemas},
+		{"providers", d.providers},
 	}
 }
 

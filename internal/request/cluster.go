@@ -15,6 +15,10 @@ type (
 	ListClients struct {
 		Returns[answer.Connections]
 	}
+	// CheckProviders asks whether each broker can use its identity providers.
+	CheckProviders struct {
+		Returns[answer.Providers]
+	}
 	// CheckSchemas asks whether this broker can use its schema registry.
 	CheckSchemas struct {
 		Returns[answer.SchemaRegistry]

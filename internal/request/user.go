@@ -33,6 +33,11 @@ type (
 		Rules  []access.Rule
 		Delete bool
 	}
+	// TestToken asks which user a token selects. User is the client's choice among several, or empty.
+	TestToken struct {
+		Returns[answer.TokenTest]
+		Token, User string
+	}
 	// TestRule asks whether a user may do something.
 	TestRule struct {
 		Returns[answer.Decision]
@@ -51,4 +56,11 @@ type PutUser struct {
 	Admin, Token                   *bool
 	Password, NKey, Certificate    *string
 	BytesIn, BytesOut, Connections *int64
+	Identities                     *IdentityChange
+}
+
+// IdentityChange changes the identities of a user. They have no issuers yet.
+type IdentityChange struct {
+	Replaces    bool // the present identities are removed first
+	Add, Remove []access.Identity
 }

@@ -75,6 +75,7 @@ type Connection struct {
 	ID            uint64    `json:"id"`
 	Address       string    `json:"address"`
 	User          string    `json:"user,omitempty"`
+	Identity      string    `json:"identity,omitempty"` // PROVIDER:sub=SUBJECT, after a login through a provider
 	Protocol      string    `json:"protocol,omitempty"` // "kafka"; empty: the text protocol
 	Name          string    `json:"name,omitempty"`     // from CONNECT, as the next two
 	Lang          string    `json:"lang,omitempty"`

@@ -41,3 +41,25 @@ type BrowserLogin struct {
 	Scopes      []string `json:"scopes"`
 	UsesIDToken bool     `json:"uses_id_token"` // log in with the ID token, instead of the access token
 }
+
+// Providers is the answer to CLUSTER PROVIDERS.
+type Providers struct {
+	HasUsers bool              `json:"has_users"`
+	Needed   []Provider        `json:"needed,omitempty"`  // the issuers to which identities of users are bound
+	Brokers  []BrokerProviders `json:"brokers,omitempty"` // empty if none is needed, and the connected broker has no auth plugin
+}
+
+// BrokerProviders are the identity providers of one broker.
+type BrokerProviders struct {
+	Broker    int32      `json:"broker"`
+	Providers []Provider `json:"providers,omitempty"`
+	Error     string     `json:"error,omitempty"` // why they are unknown
+}
+
+// Provider is the state of an identity provider.
+type Provider struct {
+	Name     string `json:"name"`
+	Issuer   string `json:"issuer"`
+	Problem  string `json:"problem,omitempty"`
+	Unusable bool   `json:"unusable,omitempty"` // the problem prevents logins
+}

@@ -266,7 +266,9 @@ func (c *Command) reset() {
 func (p *Parser) take(c *Command, line []byte, end int) (bool, error) {
 	kind := verbs[c.Verb].shape
 	if kind != text && len(trimCR(p.buf[p.r:p.r+end-1])) > p.limits.ControlLine {
-		return false, p.lineTooLong()
+		if err := p.checkLongLine(c.Verb, len(trimCR(p.buf[p.r:p.r+end-1]))); err != nil {
+			return false, err
+		}
 	}
 	switch kind {
 	case text:
@@ -390,7 +392,7 @@ func (p *Parser) checkOpenLine(pending []byte) error {
 		if target, _ := cutField(after); verb == Unknown && isHTTPTarget(target) {
 			return errHTTP("this looks like an HTTP request with a long address")
 		}
-		return p.lineTooLong()
+		return p.checkLongLine(verb, len(pending)-1)
 	}
 	_, data := cutField(after)
 	if len(pending)-len(data) > p.limits.ControlLine+1 {
@@ -398,6 +400,24 @@ func (p *Parser) checkOpenLine(pending []byte) error {
 	}
 	if len(data)-2 > p.limits.Payload { // its blank, and the CR to come
 		return p.textTooLarge()
+	}
+	return nil
+}
+
+// TokenLineBytesMax replaces a lower Limits.ControlLine for the verbs that carry a token, which may have 32 KiB.
+const TokenLineBytesMax = 36 << 10
+
+// ErrTokenLine is wrapped by the LINE_TOO_LONG error for such a verb.
+var ErrTokenLine = errors.New("the credentials are too long")
+
+// checkLongLine decides about a line that exceeds Limits.ControlLine.
+func (p *Parser) checkLongLine(v Verb, size int) error {
+	switch {
+	case v != Connect && v != Auth && v != User:
+		return p.lineTooLong()
+	case size > TokenLineBytesMax:
+		return errcode.Wrap(errcode.LineTooLong, ErrTokenLine, fmt.Sprintf("control line exceeds %d bytes", max(p.limits.ControlLine, TokenLineBytesMax)),
+			"a token may have at most 32 KiB")
 	}
 	return nil
 }

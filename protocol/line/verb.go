@@ -55,6 +55,7 @@ const (
 	Schedule
 	Tier
 	Mirror
+	Providers
 	verbCount
 )
 
@@ -113,14 +114,16 @@ var verbs = [verbCount]struct {
 	Bucket:     {"BUCKET", fields, 0, 0, "BUCKET LIST|KEYS|GET|HISTORY|FILES|READ …", true},
 	Bridge:     {"BRIDGE", fields, 0, 0, "BRIDGE LIST|INFO …", true},
 	ProducerID: {"PRODUCERID", fields, 0, 0, "PRODUCERID [<id> <epoch>]", true},
-	Cluster:    {"CLUSTER", fields, 0, 0, "CLUSTER INFO|CLIENTS|SCHEMAS|ELECT|CONFIRM|MOVES|REBALANCE|DRAIN|UNDRAIN|MOVE|CANCEL|REMOVE|RESTART-CHECK …", true},
-	Locate:     {"LOCATE", payload, 1, 1, "LOCATE <topic> <#bytes>", true},
-	Auth:       {"AUTH", rest, 0, 0, "AUTH <user> <password>, or AUTH <token>", true},
-	User:       {"USER", fields, 0, 0, "USER ADD|ALTER|DELETE|LIST|INFO …", true},
-	ACL:        {"ACL", fields, 0, 0, "ACL ADD|DELETE|LIST|TEST …", true},
-	Backup:     {"BACKUP", fields, 0, 0, "BACKUP LIST|GROUP|TOPICS|LOG|READ|CHANGES|DELETED …", true},
-	Restore:    {"RESTORE", payload, 2, 2, "RESTORE CHECK|BEGIN|WRITE|GROUP|END|USERS|PART … <#bytes>", true},
-	Peer:       {name: "PEER", shape: rest},
+	Cluster: {"CLUSTER", fields, 0, 0,
+		"CLUSTER INFO|CLIENTS|SCHEMAS|PROVIDERS|ELECT|CONFIRM|MOVES|REBALANCE|DRAIN|UNDRAIN|MOVE|CANCEL|REMOVE|RESTART-CHECK …", true},
+	Locate:    {"LOCATE", payload, 1, 1, "LOCATE <topic> <#bytes>", true},
+	Auth:      {"AUTH", rest, 0, 0, "AUTH <user> <password>, or AUTH <token>", true},
+	Providers: {"PROVIDERS", fields, 0, 0, "PROVIDERS", true},
+	User:      {"USER", fields, 0, 0, "USER ADD|ALTER|DELETE|LIST|INFO|TEST …", true},
+	ACL:       {"ACL", fields, 0, 0, "ACL ADD|DELETE|LIST|TEST …", true},
+	Backup:    {"BACKUP", fields, 0, 0, "BACKUP LIST|GROUP|TOPICS|LOG|READ|CHANGES|DELETED …", true},
+	Restore:   {"RESTORE", payload, 2, 2, "RESTORE CHECK|BEGIN|WRITE|GROUP|END|USERS|PART … <#bytes>", true},
+	Peer:      {name: "PEER", shape: rest},
 }
 
 // String returns the verb in capitals.

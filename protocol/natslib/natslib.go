@@ -24,6 +24,7 @@ func Is(lang string) bool { return lang != "" && !strings.HasPrefix(lang, ownLan
 // The texts that nats-server uses, for which libraries have reactions of their own.
 const (
 	AuthViolation         = "Authorization Violation"
+	AuthExpired           = "User Authentication Expired"
 	AuthRevoked           = "User Authentication Revoked"
 	InvalidSubject        = "Invalid Subject"
 	InvalidPublishSubject = "Invalid Publish Subject"
@@ -82,6 +83,8 @@ func Refused(cmd *line.Command, e *errcode.Error) string {
 // libraries reconnect.
 func ConnectionEnded(e *errcode.Error) string {
 	switch {
+	case errors.Is(e, errcode.ErrExpired):
+		return AuthExpired
 	case errors.Is(e, errcode.ErrRevoked):
 		return AuthRevoked
 	case errors.Is(e, errcode.Of(errcode.NotAuthenticated)):
@@ -94,7 +97,7 @@ func ConnectionEnded(e *errcode.Error) string {
 		return MaxPayload
 	case errors.Is(e, errcode.Of(errcode.LimitExceeded)):
 		return MaxConnections
-	case errors.Is(e, errcode.Of(errcode.ShuttingDown)), errors.Is(e, errcode.Of(errcode.SlowConsumer)):
+	case errors.Is(e, errcode.Of(errcode.ShuttingDown)), errors.Is(e, errcode.Of(errcode.SlowConsumer)), errors.Is(e, errcode.Of(errcode.AuthUnavailable)):
 		return ""
 	case errors.Is(e, errcode.Of(errcode.Timeout)):
 		return StaleConnection

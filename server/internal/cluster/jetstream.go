@@ -60,6 +60,9 @@ func (n *Node) HoldForGroups(broker int32, m *jetstream.Message) bool {
 		head = append(space[:2], m.User...)
 		if m.Address != "" {
 			head = append(append(head, ' '), m.Address...)
+			if m.Identity != "" { // identities need a level at which all brokers expect this
+				head = append(append(head, ' '), m.Identity...)
+			}
 		}
 		binary.BigEndian.PutUint16(head, uint16(len(head)-2))
 	}
@@ -153,6 +156,8 @@ func parseMessage(m *jetstream.Message, kind peer.Kind, b []byte) bool {
 	m.Subject = b[:subject]
 	m.Reply = b[subject : subject+reply]
 	m.Payload = b[subject+reply:]
+	address, identity, _ := bytes.Cut(address, []byte{' '})
 	m.Address = string(address)
+	m.Identity = string(identity)
 	return true
 }

@@ -94,7 +94,19 @@ func (s *trunklineSource) followUser(ctx context.Context, u *access.User, delete
 		s.state.warnings = append(s.state.warnings, sameNameWarning(u.Name))
 		return
 	}
-	s.changeUser(ctx, change)
+	if !s.changeUser(ctx, change) && present != nil {
+		s.dropIdentities(ctx, present, u.Identities)
+	}
+}
+
+// dropIdentities removes the identities of a copy that are not among kept. Two users that have exchanged identities could
+// otherwise never be copied, because each would need an identity that the other still has.
+func (s *trunklineSource) dropIdentities(ctx context.Context, present *access.User, kept []access.Identity) {
+	u := *present
+	u.Identities = slices.DeleteFunc(slices.Clone(u.Identities), func(id access.Identity) bool { return !slices.Contains(kept, id) })
+	if len(u.Identities) < len(present.Identities) {
+		s.changeUser(ctx, mirroring.UserChange{Name: u.Name, User: &u, Replaces: u.Reference()})
+	}
 }
 
 func sameNameWarning(user string) string {

@@ -33,6 +33,9 @@ func (s *Service) registerCalls() {
 		callActivity.Handler(func(context.Context, call.NoArgs) (answer.Activity, error) { return s.activity(), nil }),
 		callHistory.Handler(func(_ context.Context, a historyArgs) (history.Excerpt, error) { return s.history.Get(a.Series), nil }),
 		callMirrors.Handler(func(ctx context.Context, a mirrorArgs) ([]mirrorProcess, error) { return s.ownMirrors(ctx, a), nil }),
+		callProviders.Handler(func(ctx context.Context, _ call.NoArgs) (answer.BrokerProviders, error) {
+			return s.probeProviders(ctx), nil
+		}),
 		callConnections.Handler(func(context.Context, call.NoArgs) ([]answer.Connection, error) { return s.opt.Connections(), nil }),
 	)
 }

@@ -214,7 +214,7 @@ func (c *Caller) Refuse(err *errcode.Error) *errcode.Error { return c.refuse(err
 
 // refuse records a refusal, and returns it.
 func (c *Caller) refuse(err *errcode.Error) *errcode.Error {
-	c.svc.gate.Refused(c.User(), c.Address(), err)
+	c.svc.gate.Refused(c.actor(), err)
 	return err
 }
 

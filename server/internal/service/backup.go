@@ -289,7 +289,7 @@ func (a backupAdmin) restoredUsers(texts []json.RawMessage) (all []*access.User,
 		if err := access.CheckHolder(u.Name); err != nil {
 			return nil, err
 		}
-		if u.Admin && len(u.Credentials()) > 0 {
+		if u.CanAdminister() {
 			all = slices.Insert(all, 0, u)
 		} else {
 			all = append(all, u)

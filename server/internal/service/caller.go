@@ -9,23 +9,23 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
+	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 )
 
 // Caller is the user and the address from which requests come. It checks permissions, looks up what the user may see,
 // and writes the audit log. It has no routes, buffers or other state of a connection, and is safe for concurrent use.
 type Caller struct {
-	svc        *Service
-	broker     *broker.Broker
-	user       atomic.Pointer[string] // empty: anonymous
-	address    atomic.Pointer[string] // for the audit log; may be nil
-	byPassword atomic.Bool            // it has logged in with the user's password
-	local      string                 // see SetLocalAddress
+	svc     *Service
+	broker  *broker.Broker
+	as      atomic.Pointer[gate.Login]
+	address atomic.Pointer[string] // for the audit log; may be nil
+	local   string                 // see SetLocalAddress
 }
 
 // NewCaller returns a caller without a connection. An empty user is anonymous.
 func (s *Service) NewCaller(user string) *Caller {
 	c := &Caller{svc: s, broker: s.opt.Broker}
-	c.user.Store(&user)
+	c.as.Store(&gate.Login{User: user})
 	return c
 }
 
@@ -33,7 +33,17 @@ func (s *Service) NewCaller(user string) *Caller {
 func (c *Caller) User() string { return cmp.Or(c.login(), c.svc.gate.Anonymous()) }
 
 // login returns the user as which the client has logged in, or "".
-func (c *Caller) login() string { return *c.user.Load() }
+func (c *Caller) login() string { return c.as.Load().User }
+
+// Identity returns the client's subject at an identity provider, or "".
+func (c *Caller) Identity() string { return c.as.Load().Identity }
+
+// RenewLogin replaces the login by a later one of the same user.
+func (c *Caller) RenewLogin(as gate.Login) { c.as.Store(&as) }
+
+func (c *Caller) actor() gate.Actor {
+	return gate.Actor{User: c.User(), Address: c.Address(), Identity: c.Identity()}
+}
 
 // Address returns where the client is, or "".
 func (c *Caller) Address() string { return *cmp.Or(c.address.Load(), new("")) }
@@ -65,6 +75,6 @@ func (c *Caller) audit(text string, err *errcode.Error) {
 // success.
 func (c *Caller) Audit(request string, failure errcode.Code) {
 	if c.svc.gate.HasUsers() && failure != errcode.NotAllowed { // that is recorded as a refusal
-		c.svc.gate.Changed(c.User(), c.Address(), request, failure)
+		c.svc.gate.Changed(c.actor(), request, failure)
 	}
 }

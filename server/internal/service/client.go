@@ -44,14 +44,13 @@ type Dialect struct {
 // NewClient returns a client, which needs no closing unless it fetches. An empty user is anonymous, and hooks may be nil.
 func (s *Service) NewClient(user string, hooks Hooks) *Client {
 	c := &Client{Caller: Caller{svc: s, broker: s.opt.Broker}, hooks: hooks}
-	c.user.Store(&user)
+	c.as.Store(&gate.Login{User: user})
 	return c
 }
 
 // SetLogin makes later requests those of a user. The client must have no subscriptions yet.
 func (c *Client) SetLogin(as gate.Login) {
-	c.user.Store(&as.User)
-	c.byPassword.Store(as.IsByPassword())
+	c.as.Store(&as)
 	c.routes = routeCache{}
 }
 

@@ -162,6 +162,8 @@ func (a userAdmin) operationOf(r request.Admin) *operation {
 		return change(r, named(r.Name, a.deleteUser), checkedByHandler)
 	case request.ListRules:
 		return query(r, a.listRules, checkedByHandler)
+	case request.TestToken:
+		return query(r, a.testToken, checkedByHandler)
 	case request.TestRule:
 		return query(r, a.testRule, checkedByHandler)
 	case request.ChangeRules:
@@ -176,6 +178,8 @@ func (a clusterAdmin) operationOf(r request.Admin) *operation {
 		return query(r, a.clusterInfo, permission{Describe, Cluster()})
 	case request.ListClients:
 		return query(r, a.listClients, permission{Describe, Cluster()})
+	case request.CheckProviders:
+		return query(r, a.checkProviders, permission{Describe, Cluster()})
 	case request.CheckSchemas:
 		return query(r, a.checkSchemas, permission{Describe, Cluster()})
 	case request.RestartCheck:

@@ -28,7 +28,8 @@ func TestOperationOfNamesPermissionAuditAndRoute(t *testing.T) {
 			request.AlterGroup{Name: "g"}, request.Seek{Name: "g"}, request.Redrive{Name: "g"}, request.DeletePositions{Name: "g"},
 		},
 		"query describe cluster": {
-			request.ClusterInfo{}, request.ListClients{}, request.CheckSchemas{}, request.RestartCheck{}, request.Move{Action: request.ListMoves},
+			request.ClusterInfo{}, request.ListClients{}, request.CheckSchemas{}, request.CheckProviders{},
+			request.RestartCheck{}, request.Move{Action: request.ListMoves},
 			request.ListPlugins{}, request.PluginInfo{}, request.ListBridges{}, request.BridgeInfo{}, request.ListMirrors{}, request.MirrorInfo{},
 		},
 		"query alter cluster": {request.ListTiered{}},

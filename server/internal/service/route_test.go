@@ -24,7 +24,7 @@ func TestCachedPermissionsEndWhenRulesChange(t *testing.T) {
 		expectCode(t, name+" after the change", call(c), errcode.NotAllowed)
 		c = f.svc.NewClient("bob", nil)
 		f.must(call(c))
-		c.SetLogin(gate.Trusted("alice"))
+		c.SetLogin(gate.Trusted("alice", ""))
 		expectCode(t, name+" after another login", call(c), errcode.NotAllowed)
 	}
 }

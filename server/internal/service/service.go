@@ -39,20 +39,25 @@ type Options struct {
 	Router          *live.Router      // delivers messages on live subjects
 	BrokerID        int
 	Cluster         string
-	Advertise       string                                // HOST:PORT for clients; empty: the address to which each has connected
-	Forwarder       Forwarder                             // not used without a cluster
-	RequestBytesMax int                                   // of the words of an administrative request; 0: no limit
-	Kafka           []string                              // the advertised HOST:PORT of each port for Kafka's clients
-	FollowerFetch   bool                                  // these clients may read from followers
-	WebSocket       string                                // advertised address of that port; empty: there is none
-	LiveSubjects    []string                              // patterns of subjects that are never topics
-	Bridges         func(context.Context) []bridge.Status // nil: there are none
-	Mirrors         func(context.Context) []bridge.Status // the processes of mirrors; nil: there are none
-	MirrorOptions   func() []bridge.Mirror                // the configured mirrors; nil: there are none
-	Connections     func() []answer.Connection            // of this broker; never nil
-	CheckSchemas    func(context.Context) error           // contacts the schema registry; nil: there is none
-	Auth            auth.Authenticator                    // nil: there is no auth plugin
-	Logger          *slog.Logger
+	Advertise       string    // HOST:PORT for clients; empty: the address to which each has connected
+	Forwarder       Forwarder // not used without a cluster
+	RequestBytesMax int       // of the words of an administrative request; 0: no limit
+	Kafka           []string  // the advertised HOST:PORT of each port for Kafka's clients
+	FollowerFetch   bool      // these clients may read from followers
+	WebSocket       string    // advertised address of that port; empty: there is none
+	LiveSubjects    []string  // patterns of subjects that are never topics
+	Links
+	Connections  func() []answer.Connection  // of this broker; never nil
+	CheckSchemas func(context.Context) error // contacts the schema registry; nil: there is none
+	Auth         auth.Authenticator          // nil: there is no auth plugin
+	Logger       *slog.Logger
+}
+
+// Links describes the bridges and mirrors of a broker.
+type Links struct {
+	Bridges       func(context.Context) []bridge.Status // nil: there are none
+	Mirrors       func(context.Context) []bridge.Status // the processes of mirrors; nil: there are none
+	MirrorOptions func() []bridge.Mirror                // the configured mirrors; nil: there are none
 }
 
 // Tuning holds the options that can change while the server runs.
@@ -87,7 +92,7 @@ type Service struct {
 // New returns a service. Its subscriptions notice new topics while Run runs.
 func New(o Options) *Service {
 	s := &Service{
-		opt: o, gate: gate.New(o.Logger),
+		opt: o, gate: gate.New(o.Logger, o.Auth),
 		watchers: watchers{byName: live.NewRouter(), positioned: make(map[*Subscription]struct{}), started: make(access.Index[*Subscription])},
 	}
 	if o.Groups != nil {
@@ -120,6 +125,7 @@ func (s *Service) Run(ctx context.Context) {
 // Tune applies changed options, and the broker's users. Call it before the first client is served.
 func (s *Service) Tune(t Tuning) {
 	s.tuned.Store(&t)
+	s.gate.SetSessionMax(t.SessionMax)
 	s.applyUsers()
 }
 

@@ -71,7 +71,11 @@ func (a userAdmin) userInfo(_ context.Context, r request.UserInfo) (answer.User,
 	if err != nil {
 		return answer.User{}, err
 	}
-	return describeUser(u), nil
+	d := describeUser(u)
+	if name == "" {
+		d.Session = a.session()
+	}
+	return d, nil
 }
 
 // visibleUser returns a user to itself, or to an administrator.
@@ -91,6 +95,9 @@ func describeUser(u *access.User) answer.User {
 		d.Logins = append(d.Logins, c.Method)
 	}
 	d.Logins = slices.Compact(d.Logins)
+	for _, id := range u.Identities {
+		d.Identities = append(d.Identities, answer.Identity{Name: id.String(), Issuer: id.Issuer})
+	}
 	return d
 }
 
@@ -134,8 +141,15 @@ func (a userAdmin) putUser(ctx context.Context, r request.PutUser) (d answer.Cha
 	if r == (request.PutUser{Name: a.User(), Password: r.Password}) && a.hasPasswordOf(r.Name) && r.Password != nil && *r.Password != "" {
 		self = r.Name
 	}
-	err := a.changeUser(ctx, r.Name, self, func(users *access.Set) (*access.User, *errcode.Error) {
+	providers, err := a.providersFor(ctx, r.Identities)
+	if err != nil {
+		return d, err
+	}
+	err = a.changeUser(ctx, r.Name, self, func(users *access.Set) (*access.User, *errcode.Error) {
 		u, err := a.userToPut(users, r)
+		if err == nil {
+			err = changeIdentities(u, r.Identities, providers)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -148,7 +162,9 @@ func (a userAdmin) putUser(ctx context.Context, r request.PutUser) (d answer.Cha
 }
 
 // hasPasswordOf reports whether the caller has logged in with the password of a user.
-func (c *Caller) hasPasswordOf(user string) bool { return user == c.User() && c.byPassword.Load() }
+func (c *Caller) hasPasswordOf(user string) bool {
+	return user == c.User() && c.as.Load().IsByPassword()
+}
 
 // userToPut returns the new user of a request, or a copy of the one that it changes.
 func (a userAdmin) userToPut(users *access.Set, r request.PutUser) (*access.User, *errcode.Error) {
@@ -226,7 +242,7 @@ func (s *Service) AddFirstAdmin(ctx context.Context, name, password string) *err
 		return &access.User{Name: name, Admin: true, Password: access.NewPassword(password)}, nil
 	})
 	if err == nil {
-		s.gate.Changed(access.Local, "configuration", "USER ADD "+name+" admin=true", "")
+		s.gate.Changed(gate.Actor{User: access.Local, Address: "configuration"}, "USER ADD "+name+" admin=true", "")
 	} else if err.Code == errcode.UserExists {
 		return nil
 	}

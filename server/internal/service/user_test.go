@@ -2,11 +2,13 @@ package service
 
 import (
 	"fmt"
+	"log/slog"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 	"github.com/trunkline-mq/trunkline/server/test/harness/membroker"
 )
 
@@ -15,7 +17,7 @@ func TestOnlyAdministratorsManageUsersAndBackups(t *testing.T) {
 	c := f.allow("all")
 	password := new("a long password")
 	expectCode(t, "own password after another login", f.do(c, request.PutUser{Name: "alice", Password: password}), errcode.NotAllowed)
-	c.byPassword.Store(true)
+	c.SetLogin(passwordLogin(t, c.User()))
 	for _, r := range []request.Admin{
 		request.ListUsers{}, request.UserInfo{Name: "bob"}, request.ListRules{}, request.ListRules{User: "bob"}, request.TestRule{User: "bob"},
 		request.PutUser{Name: "bob", Password: password}, request.PutUser{Name: "alice", Password: password, Admin: new(true)},
@@ -80,4 +82,14 @@ func TestApplyToUserRemovesOnlyTheNamedCredential(t *testing.T) {
 		applyToUser(&u, r)
 		expect(t, "has a password and a token", fmt.Sprint(u.Password != nil, u.Token != ""), want)
 	}
+}
+
+func passwordLogin(t *testing.T, user string) gate.Login {
+	g := gate.New(slog.New(slog.DiscardHandler), nil)
+	g.Update(access.NewSet(&access.User{Name: user, Password: access.NewPassword("secret")}), "")
+	as, err := g.LogIn(t.Context(), "", access.Proof{User: user, Password: "secret"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return as
 }

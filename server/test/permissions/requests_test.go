@@ -64,7 +64,7 @@ const fetchJSON = `{"partitions":[{"topic":"orders"}]}`
 
 // rows has every request. Those that create something precede those that delete it.
 var rows = []row{
-	{"HELP SEND", nothing, "DATA"}, {"QUIT", nothing, ""},
+	{"HELP SEND", nothing, "DATA"}, {"PROVIDERS", nothing, "DATA"}, {"QUIT", nothing, ""},
 	{"CONNECT {}", login, "+OK"}, {"PING", login, "PONG"}, {"PONG", login, ""}, {"+OK", login, ""}, {"-ERR", login, ""}, {"INFO {}", login, ""},
 	{"AUTH wrong", login, "BAD_ARGS"}, {"UNSUB 1", login, "+OK"}, {"PRODUCERID", login, "+OK"},
 	{"SUB _INBOX.mine.* 1", login, "+OK"}, {pub("_INBOX.theirs.1", "x"), login, "+OK"}, {"SUB _INBOX.> 1", admin, "+OK"}, {"SUB $JS.> 1", admin, "+OK"},
@@ -146,6 +146,8 @@ var rows = []row{
 	{"CLUSTER ELECT orders/0 unclean=true dry_run=true", "alter cluster; alter topic:orders", ""}, {"CLUSTER CONFIRM", runsCluster, ""},
 	{"CLUSTER CANCEL dry_run=true", runsCluster, ""}, {"CLUSTER REBALANCE dry_run=true", runsCluster, ""}, {"CLUSTER MOVE orders/0 to=9", runsCluster, ""},
 	{"CLUSTER SCHEMAS", seesCluster, "configured"},
+	{"CLUSTER PROVIDERS", seesCluster, "has_users"},
+	{"USER TEST token", admin, "accepted"},
 	{"CLUSTER CLIENTS", seesCluster, "connections"}, {"CLUSTER DRAIN 9", runsCluster, ""},
 	{"CLUSTER UNDRAIN 9", runsCluster, ""}, {"CLUSTER REMOVE 9", runsCluster, ""},
 	{"PLUGIN LIST", seesCluster, "filelog"}, {"PLUGIN INFO storage/filelog", seesCluster, "filelog"}, {"PLUGIN RELOAD storage/none", runsCluster, "-ERR"},

@@ -47,6 +47,8 @@ func send(ctx context.Context, c *trunkline.Client, r request.Admin) (any, error
 	case request.ListMirrors:
 		mirrors, err := c.Mirrors(ctx)
 		return answer.Mirrors{Mirrors: mirrors}, err
+	case request.CheckProviders:
+		return c.CheckProviders(ctx)
 	case request.CheckSchemas:
 		return c.CheckSchemaRegistry(ctx)
 	case request.ListTopics:

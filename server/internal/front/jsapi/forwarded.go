@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
 
@@ -103,6 +104,7 @@ func (remoteClient) WaitCaughtUp(<-chan struct{}, <-chan time.Time) {}
 // ServeJetStream carries out a request that a client of another broker has sent. It may block.
 func (s *API) ServeJetStream(ctx context.Context, broker int32, m *jetstream.Message) {
 	c := s.service.NewClient(m.User, nil)
+	c.SetLogin(gate.Trusted(m.User, m.Identity))
 	c.SetAddress(m.Address)
 	name, _ := GroupsOf(m.Subject)
 	_, _ = c.Locate(ctx, name, false) // the sender may have stored the coordinator partition just now; the request reports a failure

@@ -150,7 +150,7 @@ func (c *conn) clientID() string {
 func (c *conn) Stats() registry.ConnStats {
 	s := &c.seen
 	one := registry.ConnStats{
-		Protocol: "kafka", ID: c.id, Address: c.client.Address(), User: c.client.User(), Name: c.clientID(),
+		Protocol: "kafka", ID: c.id, Address: c.client.Address(), User: c.client.User(), Identity: c.client.Identity(), Name: c.clientID(),
 		Start: s.start, LastActive: time.UnixMilli(s.active.Load()), Pending: c.Counted(),
 		Traffic: registry.Traffic{
 			MessagesIn: s.records.Load(), ContentIn: s.content.Load(),

@@ -55,6 +55,9 @@ func (c *conn) fetch(k *call, r *kmsg.FetchRequest) {
 		Wait:  min(time.Duration(max(r.MaxWaitMillis, 0))*time.Millisecond, fetchWaitMax),
 		Items: fetchItems(r, k.Elements), IsIncremental: isIncremental, Forgotten: forgottenItems(r),
 	}
+	if left := c.login.remaining(); left > 0 {
+		ask.Wait = min(ask.Wait, left)
+	}
 	ask.Min = min(int64(r.MinBytes), ask.Max)
 	f := c.client.FetchLed(ask, int64(c.tuned.Pending))
 	f.LedFetch = service.LedFetch{

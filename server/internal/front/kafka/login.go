@@ -25,10 +25,23 @@ type login struct {
 
 	mechanism string        // of the handshake; empty: there was none
 	raw       bool          // the next frame is a message of SASL, as after version 0 of the handshake
+	renewing  bool          // a client that has logged in has repeated the handshake (KIP-368)
 	scram     *access.Scram // after its first message
 }
 
 func (l *login) isIn() bool { return l.session.Load() != nil }
+
+// hasExpired and remaining need a session.
+func (l *login) hasExpired() bool { return l.session.Load().Login().HasExpired() }
+
+// remaining returns the time until the session expires, which is at least 1 ms, or 0 if it never does.
+func (l *login) remaining() time.Duration {
+	end := l.session.Load().Login().Expires
+	if end.IsZero() {
+		return 0
+	}
+	return max(time.Until(end), time.Millisecond)
+}
 
 func precedesLogin(key kmsg.Key) bool {
 	return key == kmsg.ApiVersions || key == kmsg.SASLHandshake || key == kmsg.SASLAuthenticate
@@ -67,10 +80,12 @@ func (c *conn) secure() error {
 
 // admit logs a client in that sends a request without SASL: by its certificate, or as anonymous.
 func (c *conn) admit() error {
-	if c.login.isIn() {
+	switch {
+	case c.login.isIn() && c.login.hasExpired():
+		return errors.New("the login has expired, and the client has not reauthenticated (KIP-368)")
+	case c.login.isIn():
 		return nil
-	}
-	if c.login.mechanism != "" {
+	case c.login.mechanism != "":
 		return errors.New("the client has sent a request before completing authentication")
 	}
 	var p access.Proof
@@ -84,13 +99,21 @@ func (c *conn) admit() error {
 }
 
 func (c *conn) enter(ctx context.Context, p access.Proof) *errcode.Error {
+	if c.login.renewing {
+		c.login.renewing = false
+		return c.login.session.Load().Renew(ctx, c.client.Address(), p)
+	}
 	as, err := c.srv.gate.LogIn(ctx, c.client.Address(), p)
 	if err != nil {
 		return err
 	}
-	s, err := c.srv.gate.Open(as, false, func(*errcode.Error) { c.abort() })
+	s, err := c.srv.gate.Open(as, false, func(why *errcode.Error) {
+		if !errors.Is(why, errcode.ErrExpired) { // an idle client reauthenticates only before its next request, which admit checks
+			c.abort()
+		}
+	})
 	if err != nil {
-		c.srv.gate.Refused(as.User, c.client.Address(), err)
+		c.srv.gate.Refused(as.Actor(c.client.Address()), err)
 		return err
 	}
 	c.client.SetLogin(as)
@@ -98,13 +121,20 @@ func (c *conn) enter(ctx context.Context, p access.Proof) *errcode.Error {
 	return nil
 }
 
-const mechanismPlain = "PLAIN"
+const (
+	mechanismPlain  = "PLAIN"
+	mechanismBearer = "OAUTHBEARER"
+)
 
-var mechanisms = []string{mechanismPlain, access.ScramSHA256, access.ScramSHA512}
+var mechanisms = []string{mechanismPlain, access.ScramSHA256, access.ScramSHA512, mechanismBearer}
+
+var errBearer = errcode.New(errcode.NotAuthenticated, "the message of OAUTHBEARER is malformed, or has no token", "check the client's source of tokens")
 
 func (c *conn) saslHandshake(_ context.Context, r *kmsg.SASLHandshakeRequest) kmsg.Response {
 	res := &kmsg.SASLHandshakeResponse{SupportedMechanisms: mechanisms}
 	switch {
+	case c.login.isIn() && c.login.remaining() > 0 && r.Mechanism == c.login.mechanism && r.Version > 0:
+		c.login.renewing = true
 	case c.login.isIn() || c.login.mechanism != "":
 		res.ErrorCode = kerr.IllegalSaslState.Code
 	case !slices.Contains(mechanisms, r.Mechanism):
@@ -116,11 +146,13 @@ func (c *conn) saslHandshake(_ context.Context, r *kmsg.SASLHandshakeRequest) km
 }
 
 func (c *conn) saslAuthenticate(ctx context.Context, r *kmsg.SASLAuthenticateRequest) kmsg.Response {
-	if c.login.isIn() || c.login.mechanism == "" {
+	if c.login.isIn() && !c.login.renewing || c.login.mechanism == "" {
 		return &kmsg.SASLAuthenticateResponse{ErrorCode: kerr.IllegalSaslState.Code, ErrorMessage: new("a connection logs in once, after SaslHandshake")}
 	}
 	answer, err := c.authenticate(ctx, string(r.SASLAuthBytes))
 	switch {
+	case err == nil && c.login.isIn():
+		return &kmsg.SASLAuthenticateResponse{SASLAuthBytes: []byte(answer), SessionLifetimeMillis: c.login.remaining().Milliseconds()}
 	case err == nil:
 		return &kmsg.SASLAuthenticateResponse{SASLAuthBytes: []byte(answer)}
 	case err.Code.Retriable(): // clients give up after an error, but not after a closed connection
@@ -128,6 +160,15 @@ func (c *conn) saslAuthenticate(ctx context.Context, r *kmsg.SASLAuthenticateReq
 		return nil
 	}
 	return &kmsg.SASLAuthenticateResponse{ErrorCode: kerr.SaslAuthenticationFailed.Code, ErrorMessage: message(err)}
+}
+
+// enterBearer fails at once, without RFC 7628's error challenge, because several clients take that for a success or hide the reason.
+func (c *conn) enterBearer(ctx context.Context, text string) *errcode.Error {
+	p, ok := access.ParseOAuthBearer(text)
+	if !ok {
+		return c.srv.gate.RefuseLogin(c.client.Address(), errBearer)
+	}
+	return c.enter(ctx, p)
 }
 
 func (c *conn) authenticateRaw(ctx context.Context, text []byte) {
@@ -141,6 +182,8 @@ func (c *conn) authenticate(ctx context.Context, text string) (answer string, er
 	switch l := &c.login; {
 	case l.mechanism == mechanismPlain:
 		err = c.enter(ctx, access.ParsePlain(text))
+	case l.mechanism == mechanismBearer:
+		err = c.enterBearer(ctx, text)
 	case !c.srv.gate.HasUsers():
 		err = errcode.New(errcode.NotAuthenticated, "this server has no users, so it cannot answer SCRAM",
 			"connect without SASL, or add a user with trunkline user add")

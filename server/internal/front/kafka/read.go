@@ -21,8 +21,8 @@ import (
 const (
 	// produceBytesMax is the default limit of Kafka's brokers, up to which clients fill their requests.
 	produceBytesMax = 100 << 20
-	// loginBytesMax limits the requests before a login.
-	loginBytesMax = 16 << 10
+	// loginBytesMax limits the requests before a login. A token may have 32 KiB.
+	loginBytesMax = 40 << 10
 	// elementBytes estimates the memory for one element of a request, and for its answer.
 	elementBytes = 512
 	// readBytes is the buffer of a connection. Larger requests are read into their frames.
@@ -116,8 +116,8 @@ func (c *conn) awaitRequest() (int, error) {
 	key := kmsg.Key(binary.BigEndian.Uint16(head[4:]))
 	limit := c.tuned.Pending
 	setting := "limits.pending"
-	if !c.login.isIn() && (c.login.raw || precedesLogin(key)) {
-		limit, setting = loginBytesMax, "the limit before authentication"
+	if (c.login.raw || precedesLogin(key)) && (!c.login.isIn() || c.login.hasExpired()) {
+		limit, setting = loginBytesMax, "the limit before authentication, which allows a token of 32 KiB"
 	} else if err := c.admit(); err != nil {
 		return 0, err
 	} else if key == kmsg.Produce {

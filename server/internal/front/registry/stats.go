@@ -30,7 +30,7 @@ type ConnStats struct {
 	Internal          bool   // it comes from another broker
 	ID                uint64
 	Address           string
-	User              string
+	User, Identity    string
 	Name, Lang        string // from CONNECT
 	ClientVersion     string
 	Start, LastActive time.Time
@@ -71,7 +71,7 @@ func (r *Registry) Clients(broker int32) []answer.Connection {
 			one.Address = "local socket"
 		}
 		all = append(all, answer.Connection{
-			Broker: broker, ID: one.ID, Address: one.Address, User: one.User, Protocol: one.Protocol,
+			Broker: broker, ID: one.ID, Address: one.Address, User: one.User, Identity: one.Identity, Protocol: one.Protocol,
 			Name: request.Clip(one.Name), Lang: request.Clip(one.Lang), Version: request.Clip(one.ClientVersion),
 			Start: one.Start.UTC(), IdleSeconds: min(time.Since(one.LastActive), time.Since(one.Start)).Truncate(time.Millisecond).Seconds(),
 			Subscriptions: one.Subscriptions, PendingBytes: one.Pending, BytesIn: one.BytesIn, BytesOut: one.BytesOut,

@@ -196,7 +196,8 @@ func (c *conn) sendReason(reason error) {
 		c.log.Warn("refused an HTTP request on the client port; a web page may have sent it", "err", e)
 		c.box.Answer(func(dst []byte) []byte { return line.AppendHTTPErr(dst, e) })
 	case errors.As(reason, &e) && c.opt.Library:
-		if c.login.session.Load() != nil || !c.srv.gate.HasUsers() { // the audit log has failed logins, at a limited rate
+		isAudited := c.login.session.Load() == nil && c.srv.gate.HasUsers() // as a failed login, at a limited rate
+		if !isAudited && !errors.Is(e, errcode.ErrExpired) {
 			c.log.Warn("connection of a NATS client ended by an error", "err", e)
 		}
 		if text := natslib.ConnectionEnded(e); text != "" {

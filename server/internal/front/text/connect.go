@@ -8,7 +8,7 @@ import (
 
 func (c *conn) handleConnect(cmd *line.Command) {
 	ask, err := command.ParseConnect(cmd.Args)
-	if other := c.checkSameUser(cmd); err == nil {
+	if other := c.renewLogin(cmd); err == nil {
 		err = other
 	}
 	if err == nil && ask.Relay && !c.mayRelay() {

@@ -85,6 +85,7 @@ func (c *conn) createAt(at service.Remote, r *jsapi.Request) {
 	answered := make(creationWatch, 1)
 	defer c.srv.opt.Service.Listen(string(r.Reply), answered)()
 	m := jetstream.Message{Subject: []byte(r.Subject), Reply: r.Reply, Payload: r.Payload, User: c.client.Owner(), Address: c.client.Address()}
+	m.Identity = c.client.Identity()
 	if !c.srv.opt.Peers.PassToGroups(at.Broker, &m) {
 		if c.opt.NoResponders { // CONNECT waits for creations, so the options do not change
 			c.replyNoResponders(m.Subject, m.Reply)

@@ -60,6 +60,7 @@ func (v visitor) Dial(ctx context.Context, to relay.Target) (net.Conn, error) {
 }
 
 func (v visitor) Connect() []byte {
-	text, _ := json.Marshal(command.Connect{Relay: true, Address: v.caller.Address(), RelayUser: v.caller.User()}) // texts and numbers: this cannot fail
+	ask := command.Connect{Relay: true, Address: v.caller.Address(), RelayUser: v.caller.User(), RelayIdentity: v.caller.Identity()}
+	text, _ := json.Marshal(ask) // texts and numbers: this cannot fail
 	return text
 }

@@ -128,6 +128,7 @@ func (c *conn) passToGroups(cmd *line.Command, route service.Route, subject []by
 	m := jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload, User: c.client.Owner()}
 	if !jetstream.IsAck(subject) { // this broker has authorised it
 		m.Address = c.client.Address()
+		m.Identity = c.client.Identity()
 	}
 	if c.srv.opt.Peers.PassToGroups(at.Broker, &m) {
 		return true, nil

@@ -20,12 +20,11 @@ type login struct {
 	nonce   string                        // immutable; empty: there were no users when the client connected
 	session atomic.Pointer[gate.Session]  // nil: the client has not logged in
 	ended   atomic.Pointer[errcode.Error] // why the session is no longer valid, or nil
-	as      gate.Login
-	checked bool // the next command has the credentials of the login
+	checked bool                          // the next command has the credentials of the login
 }
 
 // loginBytesMax limits the input before a login.
-const loginBytesMax = 16 << 10
+const loginBytesMax = line.TokenLineBytesMax + 4<<10
 
 // exceedsLogin reports whether the incomplete command of a parser is too long for a stranger, or has a payload.
 func exceedsLogin(p *line.Parser) bool {
@@ -51,7 +50,7 @@ func (c *conn) needsLogin() bool { return !c.isLocal() && c.srv.gate.NeedsLogin(
 func (c *conn) admit() error {
 	switch {
 	case c.isLocal():
-		return c.enter(gate.Trusted(access.Local))
+		return c.enter(gate.Trusted(access.Local, ""))
 	case !c.fromBroker && !c.srv.gate.HasUsers():
 		return c.enter(gate.Login{})
 	}
@@ -64,17 +63,23 @@ func (c *conn) awaitLogin() error {
 	c.readUntil(time.Now().Add(c.srv.tuned.Load().LoginTimeout))
 	defer c.readUntil(time.Time{})
 	var cmd line.Command
+	hasListed := false
 	for received := c.parser.Buffered(); ; {
 		ahead := *c.parser
 		ok, fatal := ahead.Next(&cmd)
 		switch {
-		case errors.Is(fatal, line.ErrHTTP):
+		case errors.Is(fatal, line.ErrHTTP), errors.Is(fatal, line.ErrTokenLine):
 			return fatal
 		case ok && (c.isPeer(&cmd) || cmd.Verb == line.Quit):
 			return nil
 		case ok && cmd.Verb == line.Help && c.box.Sent().Pending < loginBytesMax:
 			*c.parser = ahead
 			c.handleHelp(&cmd)
+			continue
+		case ok && cmd.Verb == line.Providers && !hasListed: // only once, because it calls the plugin
+			*c.parser = ahead
+			hasListed = true
+			c.handleProviders(&cmd)
 			continue
 		case ok:
 			return c.logIn(&cmd)
@@ -108,7 +113,7 @@ func (c *conn) logIn(cmd *line.Command) error {
 		c.opt.Library = ask.IsLibrary() // for the form of a refusal
 		if c.fromBroker {
 			c.client.SetAddress(ask.Address)
-			return c.enter(gate.Trusted(ask.RelayUser))
+			return c.enter(gate.Trusted(ask.RelayUser, ask.RelayIdentity))
 		}
 	}
 	as, err := c.srv.gate.LogIn(c.ctx, c.client.Address(), c.proof(cmd))
@@ -142,36 +147,43 @@ func (c *conn) enter(as gate.Login) error {
 		c.stopReading()
 	})
 	if err != nil {
-		c.srv.gate.Refused(as.User, c.client.Address(), err)
+		c.srv.gate.Refused(as.Actor(c.client.Address()), err)
 		return err
 	}
-	c.login.as = as
 	c.client.SetLogin(as)
 	c.login.session.Store(s)
 	return nil
 }
 
-// checkSameUser refuses a CONNECT or AUTH with the credentials of another user, because subscriptions, memberships and
-// relays would keep the first one.
-func (c *conn) checkSameUser(cmd *line.Command) *errcode.Error {
+// renewLogin checks the credentials of a further CONNECT or AUTH. The connection stays open after an error.
+func (c *conn) renewLogin(cmd *line.Command) *errcode.Error {
 	checked := c.login.checked
-	if c.login.checked = false; checked || !c.srv.gate.HasUsers() || c.isLocal() {
+	c.login.checked = false
+	if checked || !c.srv.gate.HasUsers() || c.isLocal() {
 		return nil
 	}
 	p := c.proof(cmd)
 	if !p.HasSecret() {
 		return nil
 	}
-	if as, err := c.srv.gate.LogIn(c.ctx, c.client.Address(), p); err != nil || as.User != c.login.as.User {
-		return errcode.New(errcode.BadArgs, "these are not the credentials of this connection, which cannot change its user",
-			"connect again, and log in with the first command")
+	s := c.login.session.Load()
+	err := s.Renew(c.ctx, c.client.Address(), p)
+	c.client.RenewLogin(s.Login())
+	if err != nil && err.Code == errcode.NotAuthenticated { // that code announces the end of a connection
+		return errcode.New(errcode.BadArgs, err.What, err.Hint)
 	}
-	return nil
+	return err
+}
+
+// handleProviders answers PROVIDERS, also before the login.
+func (c *conn) handleProviders(cmd *line.Command) {
+	all, err := c.srv.gate.BrowserLogins(c.ctx)
+	c.reply(cmd, all, err)
 }
 
 // handleAuth answers AUTH, which awaitLogin has usually checked.
 func (c *conn) handleAuth(cmd *line.Command) {
-	err := c.checkSameUser(cmd)
+	err := c.renewLogin(cmd)
 	if !c.srv.gate.HasUsers() {
 		err = errcode.New(errcode.NotSupported, "this server has no users, and needs no authentication", "continue without AUTH")
 	}

@@ -162,6 +162,8 @@ func (c *conn) handle(cmd *line.Command) {
 		if c.fromBroker {
 			c.keepalive.excuse() // see slowDown
 		}
+	case line.Providers:
+		c.handleProviders(cmd)
 	case line.Auth:
 		c.handleAuth(cmd)
 	case line.Connect:

@@ -80,6 +80,7 @@ func (c *conn) Connect() []byte {
 		ask = *known
 	}
 	ask.Relay, ask.Address, ask.RelayUser = true, c.nc.RemoteAddr().String(), c.client.User()
+	ask.RelayIdentity = c.client.Identity()
 	text, _ := json.Marshal(ask) // texts and numbers: this cannot fail
 	return text
 }

@@ -22,7 +22,7 @@ func (c *conn) Stats() registry.ConnStats {
 	sent := c.box.Sent()
 	one := registry.ConnStats{
 		Local: c.isLocal(), Internal: c.fromBroker,
-		ID: c.seen.id, Address: c.nc.RemoteAddr().String(), User: c.client.User(), Start: c.seen.start,
+		ID: c.seen.id, Address: c.nc.RemoteAddr().String(), User: c.client.User(), Identity: c.client.Identity(), Start: c.seen.start,
 		LastActive: time.UnixMilli(c.keepalive.lastInput.Load()), Pending: sent.Pending,
 		Traffic: registry.Traffic{
 			MessagesIn: c.seen.messages.Load(), ContentIn: c.seen.content.Load(), BytesIn: c.seen.bytes.Load(),

@@ -97,10 +97,9 @@ func (g *Gate) serve(w http.ResponseWriter, r *http.Request, h Handler) *errcode
 	case !g.Audience.includes(r):
 		return errRemote
 	}
-	client.SetLogin(as)
 	client.SetLocalAddress(g.clientAddress(r))
 	if x.session, err = g.Service.Gate().Open(as, false, x.end); err != nil {
-		g.Service.Gate().Refused(as.User, r.RemoteAddr, err)
+		g.Service.Gate().Refused(as.Actor(r.RemoteAddr), err)
 		return err
 	}
 	defer x.session.Close()

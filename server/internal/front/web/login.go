@@ -31,9 +31,7 @@ func WithLogin(r *http.Request, as gate.Login) *http.Request {
 func logIn(svc *service.Service, r *http.Request) (*service.Client, gate.Login, *errcode.Error) {
 	var p access.Proof
 	p.User, p.Password, _ = r.BasicAuth()
-	if scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
-		p.Token = token
-	}
+	p.Token = access.BearerToken(r.Header.Get("Authorization"))
 	if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
 		p.Certificate = r.TLS.VerifiedChains[0][0]
 	}
@@ -45,6 +43,7 @@ func logIn(svc *service.Service, r *http.Request) (*service.Client, gate.Login, 
 		}
 	}
 	client := svc.NewClient(as.User, nil)
+	client.SetLogin(as)
 	client.SetAddress(r.RemoteAddr)
 	return client, as, nil
 }
@@ -53,7 +52,11 @@ func logIn(svc *service.Service, r *http.Request) (*service.Client, gate.Login, 
 func Status(w http.ResponseWriter, err *errcode.Error) (int, *errcode.Error) {
 	if err.Code == errcode.NotAuthenticated {
 		w.Header().Set("WWW-Authenticate", `Basic realm="Trunkline", charset="UTF-8"`)
-		err = errcode.New(err.Code, err.What, "send a user and its password, or a bearer token")
+		hint := "send a user and its password, or a bearer token"
+		if gate.Choices(err) != nil {
+			hint = "use basic authentication, with one of them as the user and the token as the password"
+		}
+		err = errcode.New(err.Code, err.What, hint)
 	}
 	row, _ := errcode.Lookup(err.Code)
 	return cmp.Or(row.HTTP, http.StatusInternalServerError), err // a later version at another broker may have more codes

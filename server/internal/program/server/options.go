@@ -126,7 +126,7 @@ func serviceOptions(cfg config.Config, b *broker.Broker, links *bridges, data *d
 	return service.Options{
 		Advertise: cfg.Advertise, RequestBytesMax: cfg.Limits.ControlLine, FollowerFetch: cfg.Kafka.FollowerFetch,
 		Broker: b, BrokerID: data.BrokerID, Cluster: data.ClusterID, LiveSubjects: cfg.Topics.LiveSubjects, Auth: b.Plugins().Auth(),
-		Bridges: links.status, Mirrors: links.mirrorStatus, MirrorOptions: links.mirrorOptions, Logger: links.log,
+		Links: service.Links{Bridges: links.status, Mirrors: links.mirrorStatus, MirrorOptions: links.mirrorOptions}, Logger: links.log,
 	}
 }
 

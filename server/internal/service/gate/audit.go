@@ -44,23 +44,32 @@ func newAudit(log *slog.Logger) Audit {
 	}
 }
 
+// Actor is the client that a line names.
+type Actor struct {
+	User, Address string
+	Identity      string // see Login; may be empty
+}
+
 // Changed records an administrative request, whose text must have no secret. failure is empty after a success.
-func (a Audit) Changed(user, address, request string, failure errcode.Code) {
-	k, _ := a.changes.LoadOrStore(user, &kind{event: "request", limit: rate.NewLimiter(changeRate, changeBurst)})
-	a.record(k.(*kind), user, address, "request", errcode.Clean(request), "outcome", cmp.Or(string(failure), "OK"))
+func (a Audit) Changed(by Actor, request string, failure errcode.Code) {
+	k, _ := a.changes.LoadOrStore(by.User, &kind{event: "request", limit: rate.NewLimiter(changeRate, changeBurst)})
+	a.record(k.(*kind), by, "request", errcode.Clean(request), "outcome", cmp.Or(string(failure), "OK"))
 }
 
 // Refused records a request that lacks a permission.
-func (a Audit) Refused(user, address string, err *errcode.Error) {
-	a.record(a.refusals, user, address, "reason", errcode.Clean(err.What))
+func (a Audit) Refused(by Actor, err *errcode.Error) {
+	a.record(a.refusals, by, "reason", errcode.Clean(err.What))
 }
 
 // reportPause is how long after the first line that is left out their number is logged.
 const reportPause = time.Second
 
-func (a Audit) record(k *kind, user, address string, details ...any) {
+func (a Audit) record(k *kind, by Actor, details ...any) {
+	if by.Identity != "" {
+		details = append([]any{"identity", by.Identity}, details...)
+	}
 	if k.total.Add(1); k.limit.Allow() {
-		a.write(slog.LevelInfo, append([]any{"event", k.event, "user", user, "address", address}, details...)...)
+		a.write(slog.LevelInfo, append([]any{"event", k.event, "user", by.User, "address", by.Address}, details...)...)
 	} else if k.leftOut.Add(1) == 1 {
 		time.AfterFunc(reportPause, func() { a.write(slog.LevelWarn, "event", "left out", "kind", k.event, "count", k.leftOut.Swap(0)) })
 	}

@@ -8,6 +8,12 @@
 // ends the sessions whose credential has gone. A session also has the quota of its user: the reader and the writer wait
 // for it, and meanwhile count as a sign of life, also at relays (front/text/quota.go). Bridges and --data use a Unix
 // socket in the private directory of the plugins' sockets (launch/process.go).
+//
+// # Identities
+//
+// A secret that no stored user has goes to the auth plugin, if there is one. The plugin returns an identity, which selects
+// a stored user (access.Set.Select), so that the rest of the server still sees only users. Such a session expires unless the
+// client renews it.
 package gate
 
 import (
@@ -18,16 +24,22 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // Gate is safe for concurrent use.
 type Gate struct {
 	Audit
-	state  atomic.Pointer[state] // written under mu
-	checks *checks
+	state      atomic.Pointer[state] // written under mu
+	checks     *checks
+	plugin     plugin
+	sessionMax atomic.Int64 // a time.Duration
 
 	mu     sync.Mutex
 	open   access.Index[*Session]
@@ -40,9 +52,10 @@ type state struct {
 	anonymous string // the user of clients without credentials; may be empty
 }
 
-// New returns a gate without users.
-func New(log *slog.Logger) *Gate {
+// New returns a gate without users. authenticator is the auth plugin, or nil.
+func New(log *slog.Logger, authenticator auth.Authenticator) *Gate {
 	g := &Gate{Audit: newAudit(log), checks: newChecks(), open: make(access.Index[*Session]), meters: make(map[string]*meter)}
+	g.plugin = plugin{auth: authenticator, slots: semaphore.NewWeighted(pluginCallsMax)}
 	g.state.Store(&state{})
 	return g
 }
@@ -57,7 +70,7 @@ func (g *Gate) Update(users *access.Set, anonymous string) access.Change {
 	change := now.since(before)
 	for _, s := range g.open.Affected(change, anonymous) {
 		g.bindLocked(s)
-		if !now.admits(s.login) {
+		if !now.admits(s.Login()) {
 			ended = append(ended, s)
 		}
 	}
@@ -70,7 +83,7 @@ func (g *Gate) Update(users *access.Set, anonymous string) access.Change {
 	}
 	g.mu.Unlock()
 	for _, s := range ended {
-		s.end(s.login.revoked())
+		s.end(s.Login().revoked())
 	}
 	return change
 }
@@ -107,14 +120,22 @@ func (g *Gate) Anonymous() string { return g.state.Load().anonymous }
 // Login names the user of a client. The zero Login is anonymous.
 type Login struct {
 	User       string
+	Identity   string            // PROVIDER:sub=SUBJECT; empty unless the auth plugin has checked the client
+	Expires    time.Time         // zero: never
 	credential access.Credential // empty: another broker or the local socket vouches for the user
 }
+
+// Actor returns the client with this login at an address.
+func (l Login) Actor(address string) Actor { return Actor{l.User, address, l.Identity} }
+
+// HasExpired reports whether the login's time is over.
+func (l Login) HasExpired() bool { return !l.Expires.IsZero() && !time.Now().Before(l.Expires) }
 
 // IsByPassword reports whether the client has proved the user's password.
 func (l Login) IsByPassword() bool { return l.credential.Method == "password" }
 
 // Trusted returns the login of a user whose credentials this broker does not check.
-func Trusted(user string) Login { return Login{User: user} }
+func Trusted(user, identity string) Login { return Login{User: user, Identity: identity} }
 
 func (st *state) admits(l Login) bool {
 	switch {
@@ -144,39 +165,65 @@ func (l Login) revoked() *errcode.Error {
 // errWrong has no reason, because that would show which users exist.
 var errWrong = errcode.New(errcode.NotAuthenticated, "authentication failed", "check the user and the password, token, nkey or certificate")
 
+var (
+	errTooMany = errcode.New(errcode.LimitExceeded, "too many authentication attempts are waiting, or have failed from this address", "try again later")
+	errTooLong = errcode.New(errcode.NotAuthenticated, "the token has more than 32 KiB", "let the provider put fewer claims or groups into it")
+	errJWT     = errcode.New(errcode.NotAuthenticated, "the user JWTs of a NATS operator are not supported",
+		"log in with the user's nkey alone, or send the token of an identity provider as auth_token")
+)
+
 // LogIn checks the credentials of a client at an address. Without users everybody is anonymous.
 func (g *Gate) LogIn(ctx context.Context, address string, p access.Proof) (Login, *errcode.Error) {
+	return g.logIn(ctx, address, p, "")
+}
+
+// logIn works like LogIn. current is the user of the session that the client renews, or "".
+func (g *Gate) logIn(ctx context.Context, address string, p access.Proof, current string) (Login, *errcode.Error) {
 	if !g.HasUsers() || !p.HasSecret() && p.Certificate == nil && !g.NeedsLogin() {
 		return Login{}, nil
 	}
+	if max(len(p.Token), len(p.Password)) > auth.SecretBytesMax {
+		return Login{}, g.RefuseLogin(address, errTooLong)
+	}
+	external := g.externalSecret(p)
 	var u *access.User
 	var credential access.Credential
 	var why error
 	verify := func() bool {
 		u, credential, why = g.state.Load().users.Verify(p)
-		return why == nil
+		return why == nil || external != ""
 	}
 	if !p.HasSecret() { // nothing to guess or to compute
 		verify()
 	} else if err := g.checks.run(ctx, address, verify); err != nil {
-		g.record(g.logins, "", address, "reason", "too many logins")
-		return Login{}, errcode.New(errcode.LimitExceeded, "too many authentication attempts are waiting, or have failed from this address", "try again later")
+		g.record(g.logins, Actor{Address: address}, "reason", "too many logins")
+		return Login{}, errTooMany
 	}
 	switch {
 	case why == nil:
-		return Login{u.Name, credential}, nil
+		return Login{User: u.Name, credential: credential}, nil
+	case external != "":
+		return g.admit(ctx, address, g.judge(ctx, p, external, current))
 	case !p.HasSecret() && !g.NeedsLogin(): // a certificate of no user
 		return Login{}, nil
+	case !p.HasSecret() && p.HasJWT:
+		return Login{}, g.RefuseLogin(address, errJWT)
 	}
 	name := "" // an unknown name may be a password in the wrong place
 	if u != nil {
 		name = u.Name
 	}
-	g.record(g.logins, name, address, "reason", why.Error())
+	g.record(g.logins, Actor{User: name, Address: address}, "reason", why.Error())
 	if !p.HasSecret() && p.Certificate == nil {
 		return Login{}, access.ErrNoLogin
 	}
 	return Login{}, errWrong
+}
+
+// RefuseLogin records a login that fails before any check of its credentials, and returns the error.
+func (g *Gate) RefuseLogin(address string, err *errcode.Error) *errcode.Error {
+	g.record(g.logins, Actor{Address: address}, "reason", err.What)
+	return err
 }
 
 // BeginScram answers the first message of SCRAM. LogIn checks the proof in the second one.
@@ -187,66 +234,4 @@ func (g *Gate) BeginScram(mechanism, first string) (*access.Scram, string, *errc
 			"send it without channel binding, and for the user itself")
 	}
 	return x, answer, nil
-}
-
-// Session is the login of an open connection.
-type Session struct {
-	gate    *Gate
-	login   Login
-	relayed bool
-	end     func(*errcode.Error)
-	meter   atomic.Pointer[meter] // written under gate.mu; nil: it is relayed
-}
-
-// Open begins a session. end is called, perhaps several times, when its login is no longer valid, and must not block. A
-// relayed session is one of a client at another broker, which keeps its quota.
-func (g *Gate) Open(l Login, relayed bool, end func(*errcode.Error)) (*Session, *errcode.Error) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	now := g.state.Load()
-	if !now.admits(l) {
-		return nil, l.revoked()
-	}
-	name := now.nameOf(l)
-	if u, m := now.users.User(name), g.meters[name]; !relayed && u != nil && m != nil && u.Quota.Connections > 0 && m.sessions >= u.Quota.Connections {
-		return nil, errcode.New(errcode.LimitExceeded, fmt.Sprintf("user %s has %d connections to this broker, which is its quota", name, m.sessions),
-			"close one, or raise the quota with trunkline user alter")
-	}
-	s := &Session{gate: g, login: l, relayed: relayed, end: end}
-	g.open.Add(l.User, s)
-	g.bindLocked(s)
-	return s, nil
-}
-
-// Close ends a session, which may be nil. Call it once, after its last byte.
-func (s *Session) Close() {
-	if s == nil {
-		return
-	}
-	s.gate.mu.Lock()
-	defer s.gate.mu.Unlock()
-	s.gate.open.Remove(s.login.User, s)
-	if m := s.meter.Load(); m != nil {
-		m.sessions--
-		s.gate.updateMeterLocked(s.gate.state.Load().nameOf(s.login))
-	}
-}
-
-// bindLocked counts a session for its user. An anonymous session changes its user with the setting.
-func (g *Gate) bindLocked(s *Session) {
-	if s.relayed {
-		return
-	}
-	now := g.state.Load()
-	name := now.nameOf(s.login)
-	m := g.meters[name]
-	if m == nil {
-		m = new(meter)
-		m.setQuota(now.users.User(name))
-		g.meters[name] = m
-	}
-	m.sessions++
-	if old := s.meter.Swap(m); old != nil {
-		old.sessions--
-	}
 }

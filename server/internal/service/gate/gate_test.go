@@ -15,7 +15,7 @@ import (
 )
 
 func gateWith(log slog.Handler, users ...*access.User) *Gate {
-	g := New(slog.New(log))
+	g := New(slog.New(log), nil)
 	g.Update(access.NewSet(users...), "")
 	return g
 }
@@ -60,12 +60,12 @@ func TestAuditCountsSuppressedEntries(t *testing.T) {
 		var log bytes.Buffer
 		g := gateWith(slog.NewTextHandler(&log, nil))
 		for range failureBurst + 7 {
-			g.Refused("a", "there", errcode.New(errcode.NotAllowed, "no\nline", ""))
+			g.Refused(Actor{User: "a", Address: "there"}, errcode.New(errcode.NotAllowed, "no\nline", ""))
 		}
 		for range changeBurst + 1 {
-			g.Changed("b", "", "", errcode.TopicExists)
+			g.Changed(Actor{User: "b"}, "", errcode.TopicExists)
 		}
-		g.Changed("a", "there", "TOPIC DELETE t", "")
+		g.Changed(Actor{User: "a", Address: "there"}, "TOPIC DELETE t", "")
 		_ = backoff.Sleep(t.Context(), reportPause)
 		synctest.Wait()
 		got := log.String()
@@ -85,7 +85,7 @@ func TestSessionsOfAUserShareItsRate(t *testing.T) {
 			var all sync.WaitGroup
 			for range 3 {
 				all.Go(func() {
-					s, _ := g.Open(Trusted("slow"), relayed, nil)
+					s, _ := g.Open(Trusted("slow", ""), relayed, nil)
 					defer s.Close()
 					s.Pace(d, 20_000, func(pause time.Duration) bool { return backoff.Sleep(t.Context(), pause) == nil })
 				})

@@ -751,6 +751,9 @@ components:
         bytes_in: {type: integer, format: int64}
         bytes_out: {type: integer, format: int64}
         connections: {type: integer, format: int64}
+        identities:
+          type: array
+          items: {type: object, required: [name, issuer], properties: {name: {type: string}, issuer: {type: string}}}
         new_token: {type: string}
     UserChange:
       type: object
@@ -760,6 +763,9 @@ components:
         admin: {type: boolean}
         password: {type: string}
         token: {type: boolean}
+        identities: {type: array, items: {type: string}, description: "Replaces all identities, such as corp:group=helpdesk."}
+        add_identity: {type: string}
+        remove_identity: {type: string}
         nkey: {type: string}
         certificate: {type: string}
         bytes_in: {type: integer, format: int64}
@@ -1340,6 +1346,7 @@ components:
         id: {type: integer, format: int64}
         address: {type: string}
         user: {type: string}
+        identity: {type: string}
         name: {type: string}
         protocol: {type: string}
         lang: {type: string}

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"cmp"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -54,11 +56,35 @@ func alterUser(c *call) *errcode.Error {
 	return c.answer(c.gate.Command(c.r.Context(), c.client, line.User, append([]string{"ALTER", c.user()}, options...)...))
 }
 
+// userBody works like settings, but has one option for each identity, because an identity may contain commas.
+type userBody struct{ options settings }
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (b *userBody) UnmarshalJSON(text []byte) error {
+	var lists struct {
+		Identities []string `json:"identities"`
+	}
+	if err := cmp.Or(b.options.UnmarshalJSON(text), json.Unmarshal(text, &lists)); err != nil {
+		return err
+	}
+	at := slices.IndexFunc(b.options, func(option string) bool { return strings.HasPrefix(option, "identities=") })
+	if at < 0 {
+		return nil
+	}
+	b.options[at] = "identity=" // an empty list removes all
+	for _, id := range lists.Identities {
+		b.options = append(b.options, "identity="+id)
+	}
+	return nil
+}
+
 // userOptions returns the fields of the body as options of USER ADD.
 func (c *call) userOptions(example string) (options settings, _ *errcode.Error) {
-	if err := c.decode(&options, example); err != nil {
+	var body userBody
+	if err := c.decode(&body, example); err != nil {
 		return nil, err
 	}
+	options = body.options
 	if len(options) == 0 {
 		return nil, errcode.New(errcode.BadArgs, "the body has no fields", "send JSON such as "+example)
 	}

@@ -83,6 +83,7 @@ type connInfo struct {
 	Lang          string    `json:"lang,omitempty"`
 	Version       string    `json:"version,omitempty"`
 	User          string    `json:"authorized_user,omitempty"`
+	Identity      string    `json:"identity,omitempty"`
 	traffic
 }
 
@@ -138,7 +139,7 @@ func (s Source) connz(w http.ResponseWriter, r *http.Request, _ *service.Client)
 		page.Connections = append(page.Connections, connInfo{
 			CID: c.ID, Kind: "Client", IP: ip, Port: port, Start: c.Start, LastActivity: c.LastActive, Uptime: uptime(now.Sub(c.Start)),
 			Idle: uptime(now.Sub(c.LastActive)), PendingBytes: c.Pending, Subscriptions: c.Subscriptions, Name: c.Name, Lang: c.Lang,
-			Version: c.ClientVersion, User: c.User, traffic: trafficOf(c.Traffic),
+			Version: c.ClientVersion, User: c.User, Identity: c.Identity, traffic: trafficOf(c.Traffic),
 		})
 	}
 	page.NumConnections = len(page.Connections)
