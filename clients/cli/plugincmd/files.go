@@ -25,6 +25,9 @@ func (s *Shell) fileCommands() []*cobra.Command {
 		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("verify"),
 	}, {
 		Use: "test FILE [--kind KIND] [--name NAME] [--config JSON]", Short: "Run the conformance suite on an executable",
+		Long: "Run the conformance suite of a plugin's kind on an executable.\n\n" +
+			"For an auth plugin, add --secret-file FILE with a secret that it accepts, and --secret-user NAME if it also needs a\n" +
+			"user name. Otherwise no successful login is tested.",
 		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("test"), ValidArgsFunction: completeKind,
 	}, {
 		Use:   "install FILE [--dir DIR] [--write-config YAML] [--kind KIND] [--name NAME] [--config JSON]",

@@ -16,13 +16,13 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/buildinfo"
 )
 
-const newHelp = `Create a plugin of KIND (partitioner, storage, metadata or objects) that passes trunkline plugin test.
+const newHelp = `Create a plugin of KIND (partitioner, storage, metadata, objects or auth) that passes trunkline plugin test.
 
 In Go, it is a module in a new directory. Its README.md explains how to build, test and install it.
 
-With --lang python, it is a partitioner or an object store in one executable file. It needs grpcio and protobuf
-(Debian: python3-grpcio python3-protobuf). Its first line names python3 in PATH, or /usr/bin/python3 if only that
-interpreter has these packages.`
+With --lang python, it is a partitioner, an object store or an auth plugin in one executable file. It needs grpcio and
+protobuf (Debian: python3-grpcio python3-protobuf). Its first line names python3 in PATH, or /usr/bin/python3 if only
+that interpreter has these packages.`
 
 // newCommand writes files by itself and needs no server.
 func (s *Shell) newCommand() *cobra.Command {
@@ -34,7 +34,7 @@ func (s *Shell) newCommand() *cobra.Command {
 		Args:    s.Args(2, 2), ValidArgs: skeleton.Kinds(), DisableFlagsInUseLine: true,
 	}
 	f := cmd.Flags()
-	f.StringVar(&p.Lang, "lang", skeleton.Go, "write it in `LANG`: go, or python for a partitioner or objects")
+	f.StringVar(&p.Lang, "lang", skeleton.Go, "write it in `LANG`: go, or python for a partitioner, objects or auth")
 	f.StringVar(&dir, "dir", "", "write into `DIR`; for Go it must be empty, and the default is trunkline-plugin-KIND-NAME")
 	f.StringVar(&p.Checkout, "checkout", "", "a `DIR` with Trunkline's source, which the Go module is built against")
 	_ = cmd.RegisterFlagCompletionFunc("lang", cobra.FixedCompletions(skeleton.Langs(), cobra.ShellCompDirectiveNoFileComp)) // the flag exists
@@ -76,10 +76,7 @@ func (s *Shell) create(ctx context.Context, p *skeleton.Plugin, dir string) erro
 		return err
 	}
 	_, err = fmt.Fprintln(s.Out, filepath.Join(dir, files[0]))
-	part := "function partition"
-	if p.Kind == "objects" {
-		part = "class Store"
-	}
+	part := map[string]string{"auth": "function authenticate", "objects": "class Store", "partitioner": "function partition"}[p.Kind]
 	s.Note("Change the %s in this file, and run trunkline plugin test on it.", part)
 	if p.Interpreter == "" {
 		s.Note("It needs python3 with grpcio and protobuf; install them with pip, or run apt install python3-grpcio python3-protobuf.")

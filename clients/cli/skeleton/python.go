@@ -16,10 +16,12 @@ var (
 	partitionerScript string
 	//go:embed objects.py
 	objectsScript string
+	//go:embed auth.py
+	authScript string
 )
 
 // scriptOf has the kinds that have a skeleton in Python.
-var scriptOf = map[string]string{"objects": objectsScript, "partitioner": partitionerScript}
+var scriptOf = map[string]string{"auth": authScript, "objects": objectsScript, "partitioner": partitionerScript}
 
 // The languages of a new plugin.
 const (

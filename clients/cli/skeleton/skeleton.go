@@ -1,6 +1,6 @@
 // Package skeleton creates a new plugin: a Go module that compiles and passes the conformance tests of its kind. Its
-// code is an example from plugins/sdk/examples with another name. A partitioner or an object store can also be one file
-// in Python, which is partitioner.py or objects.py with another name.
+// code is an example from plugins/sdk/examples with another name. Some kinds can also be one file in Python, which is
+// KIND.py with another name.
 //
 // The package writes files and runs nothing. A store is of the kind that receives batches.
 package skeleton
@@ -31,7 +31,7 @@ var (
 )
 
 // exampleOf names the example that a new plugin of each kind starts from.
-var exampleOf = map[string]string{"metadata": "journal", "objects": "flat", "partitioner": "prefix", "storage": "onefile"}
+var exampleOf = map[string]string{"auth": "apikey", "metadata": "journal", "objects": "flat", "partitioner": "prefix", "storage": "onefile"}
 
 // Kinds are the kinds of plugins there is a skeleton for.
 func Kinds() []string { return slices.Sorted(maps.Keys(exampleOf)) }
@@ -39,13 +39,13 @@ func Kinds() []string { return slices.Sorted(maps.Keys(exampleOf)) }
 // Errors for an invalid request.
 var (
 	// ErrKind is the error for a kind without a skeleton.
-	ErrKind = errors.New("there is a skeleton of a partitioner, of storage, of metadata and of objects")
+	ErrKind = errors.New("there is a skeleton of a partitioner, of storage, of metadata, of objects and of auth")
 	// ErrName is the error for a name that a plugin cannot have.
 	ErrName = errors.New("a plugin's name has 1 to 24 lowercase letters, digits, - and _, and begins with a letter or digit")
 	// ErrNotEmpty is the error for a directory that has files in it.
 	ErrNotEmpty = errors.New("the directory is not empty; name a new one with --dir")
 	// ErrLang is the error for a language that has no skeleton of the kind.
-	ErrLang = errors.New("there are skeletons in go, and of a partitioner and of objects in python")
+	ErrLang = errors.New("there are skeletons in go, and of a partitioner, of objects and of auth in python")
 	// ErrCheckout is the error for a checkout that would have no effect.
 	ErrCheckout = errors.New("only a plugin in Go is built against a checkout; leave out --checkout")
 	// ErrExists is the error for a script whose file exists.
@@ -148,6 +148,9 @@ func (p *Plugin) fill(text string) string {
 
 // use says how to use the plugin after its installation.
 func (p *Plugin) use() string {
+	if p.Kind == "auth" {
+		return fmt.Sprintf("A server whose `auth.plugin` is `%[1]s` calls it for logins. Add users with `--identity %[1]s:sub=SUBJECT`.", p.Name)
+	}
 	if p.Kind == "objects" {
 		return fmt.Sprintf("A server whose `tier.url` is `plugin://%s` keeps the old records of tiered topics there.", p.Name)
 	}

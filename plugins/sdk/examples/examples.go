@@ -6,5 +6,5 @@ import "embed"
 
 // Source has one folder for each example. The folder has the name of the plugin.
 //
-//go:embed flat journal onefile prefix
+//go:embed apikey flat journal onefile prefix
 var Source embed.FS

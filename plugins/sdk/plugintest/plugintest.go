@@ -15,6 +15,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/auth"
+	"github.com/trunkline-mq/trunkline/plugins/auth/authrpc"
+	"github.com/trunkline-mq/trunkline/plugins/auth/authtest"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/metadatarpc"
@@ -37,6 +40,8 @@ type Options struct {
 	// Config returns the configuration, a JSON object, for a process with the data directory dir. unique is a word that
 	// differs for stores that must not share data. Nil: no configuration.
 	Config func(dir, unique string) []byte
+	// Credentials are valid for an auth plugin. Without a secret, no successful login is tested.
+	Credentials auth.Credentials
 	// Match selects the cases whose names contain it, in addition to the first. Empty: all.
 	Match string
 	// Logger receives the plugin's log. Nil: it is discarded.
@@ -57,7 +62,7 @@ type Result struct {
 }
 
 // ErrKind says that there is no such kind of plugin.
-var ErrKind = errors.New("a plugin is of kind objects, storage, partitioner or metadata")
+var ErrKind = errors.New("a plugin is of kind auth, objects, storage, partitioner or metadata")
 
 // patience is the time limit for calls and starts. It is long, because speed is not tested.
 const patience = 20 * time.Second
@@ -139,6 +144,12 @@ func (b *bench) cases() ([]testCase, error) {
 			v := b.victim(t)
 			metadatatest.TakeOver(t, v, v.stop)
 		}})
+	case sdk.KindAuth:
+		for _, c := range authtest.Cases(b.o.Credentials) {
+			all = append(all, testCase{name: c.Name, test: func(t *tester) {
+				c.Run(t, authrpc.NewClient(b.start(t, t.TempDir()).inst.Conn()))
+			}})
+		}
 	case sdk.KindObjects:
 		all = append(all, b.objectsCases()...)
 	case sdk.KindStorage: // storageCases follow once the store has described itself

@@ -83,6 +83,7 @@ var layers = map[string][]string{
 
 	"plugins/storage/storagetest":         {"plugins/storage", "plugins/storage/stream", "protocol"},
 	"plugins/partitioner/partitionertest": {"plugins/partitioner", "protocol"},
+	"plugins/auth/authtest":               {"plugins/auth"},
 	"plugins/metadata/metadatatest":       {"plugins/metadata", "protocol"},
 	// It runs servers and knows no client; tests of the whole server use it, too.
 	"plugins/metadata/zookeeper/zookeepertest": {},
@@ -94,6 +95,7 @@ var layers = map[string][]string{
 	"plugins/host":                 {"plugins/internal/handshake"},
 	"plugins/sdk":                  {"plugins", "protocol"},
 	"plugins/sdk/examples":         {},
+	"plugins/sdk/examples/apikey":  {"plugins"},
 	"plugins/sdk/examples/flat":    {"plugins"},
 	"plugins/sdk/examples/prefix":  {"plugins", "protocol"},
 	"plugins/sdk/examples/onefile": {"plugins", "protocol"},

@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/secretfile"
+	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/quorum"
 
@@ -31,9 +33,10 @@ import (
 
 const pluginUsage = `usage:
   trunkline-server plugin test FILE [--kind KIND] [--name NAME] [--config JSON] [--match TEXT] [--verbose] [--json]
-      runs the conformance suite of KIND (storage, partitioner, metadata, objects) on an executable, in separate processes;
+      runs the conformance suite of KIND (storage, partitioner, metadata, objects, auth) on an executable, in separate processes;
       FILE may be the name of a built-in plugin. Kind and name are read from a file's name, trunkline-plugin-KIND-NAME.
       --match runs the cases whose names contain the text. In JSON, ${CASE} becomes a unique word for each case, and ${DATA} the directory it may use.
+      For an auth plugin, --secret-file FILE names a secret that it accepts, and --secret-user NAME the user name that belongs to it.
   trunkline-server plugin verify FILE [--json]
       checks who may change the file, and shows what to write into the configuration
   trunkline-server plugin install FILE [--dir DIR] [--write-config YAML] [--kind KIND] [--name NAME] [--config JSON] [--json]
@@ -66,6 +69,7 @@ func pluginCommand(args []string, stdout, stderr io.Writer) int {
 type pluginFlags struct {
 	kind, name, config, match string
 	verbose, json             bool
+	secretFile, secretUser    string // valid credentials for an auth plugin
 	file, dir                 string
 	target                    string        // the configuration file that install edits
 	pinned                    config.Plugin // the plugin's entry in target, before the edit
@@ -90,6 +94,8 @@ func parsePlugin(command string, args []string, stderr io.Writer) (f pluginFlags
 	}
 	if command == "test" {
 		set.StringVar(&f.match, "match", "", "")
+		set.StringVar(&f.secretFile, "secret-file", "", "")
+		set.StringVar(&f.secretUser, "secret-user", "", "")
 		set.BoolVar(&f.verbose, "verbose", false, "")
 	}
 	err := set.Parse(args)
@@ -157,6 +163,9 @@ func testPlugin(args []string, stdout, stderr io.Writer) int {
 		return f.fail(exitUsage, "--config is not valid JSON")
 	}
 	o.Config = f.configure
+	if err := f.addCredentials(&o); err != nil {
+		return f.fail(exitUsage, "%v", err)
+	}
 	if refusal := insecure(o.File); refusal != nil { // the place of a source file does not matter, because install copies it
 		dir, err := os.MkdirTemp("", "trunkline-plugin-test-")
 		if err == nil {
@@ -189,8 +198,23 @@ func testPlugin(args []string, stdout, stderr io.Writer) int {
 		_, _ = fmt.Fprintf(stderr, "%s/%s: %d of %d cases failed\n", o.Kind, o.Name, show.failed, show.all)
 		return exitFailed
 	}
+	if o.Kind == sdk.KindAuth && f.secretFile == "" && !f.json {
+		_, _ = fmt.Fprintln(stderr, "warning: no successful login was tested; name a valid secret with --secret-file")
+	}
 	_, _ = fmt.Fprintf(stderr, "%s/%s: all %d cases passed\n", o.Kind, o.Name, show.all)
 	return exitOK
+}
+
+// addCredentials reads the valid secret for the tests of an auth plugin.
+func (f *pluginFlags) addCredentials(o *plugintest.Options) (err error) {
+	if o.Kind != sdk.KindAuth && f.secretFile+f.secretUser != "" {
+		return errors.New("--secret-file and --secret-user are only for auth plugins")
+	}
+	o.Credentials.Name = f.secretUser
+	if f.secretFile != "" {
+		o.Credentials.Secret, err = secretfile.Read("--secret-file", f.secretFile, auth.SecretBytesMax)
+	}
+	return err
 }
 
 // insecure returns the error with which a server would refuse a file because others could change it, or nil.

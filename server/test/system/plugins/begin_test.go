@@ -33,7 +33,7 @@ func TestANewPluginPassesItsSuite(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, kind := range []string{"partitioner", "storage", "metadata", "objects"} {
+	for _, kind := range []string{"partitioner", "storage", "metadata", "objects", "auth"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			a := &author{t: t, dir: filepath.Join(t.TempDir(), "begun")}
@@ -62,7 +62,7 @@ func TestANewPluginPassesItsSuite(t *testing.T) {
 
 // The examples have their own tests, which also cover the generated files as long as both are identical.
 func TestPluginSkeletonMatchesExample(t *testing.T) {
-	for kind, name := range map[string]string{"partitioner": "prefix", "storage": "onefile", "metadata": "journal", "objects": "flat"} {
+	for kind, name := range map[string]string{"partitioner": "prefix", "storage": "onefile", "metadata": "journal", "objects": "flat", "auth": "apikey"} {
 		dir := t.TempDir()
 		out, code := client(t, dir, "plugin", "new", kind, name, "--json")
 		var said struct {
@@ -98,7 +98,7 @@ func TestPluginSkeletonMatchesExample(t *testing.T) {
 
 func TestPluginSkeletonRejectsBadArguments(t *testing.T) {
 	for args, want := range map[string]string{
-		"bridge mine":      "there is a skeleton of a partitioner, of storage, of metadata and of objects, not of",
+		"bridge mine":      "there is a skeleton of a partitioner, of storage, of metadata, of objects and of auth, not of",
 		"partitioner Mine": "lowercase letters", "partitioner ../mine": "lowercase letters",
 		"partitioner -mine": "--help", "storage": "an argument is missing",
 	} {
