@@ -3,6 +3,7 @@
 package configlist
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -82,6 +83,10 @@ func decode(value any, into reflect.Value) error {
 		return decode(value, into.Elem())
 	case reflect.Slice:
 		items, ok := value.([]any)
+		if _, isLenient := into.Addr().Interface().(json.Unmarshaler); isLenient && !ok { // such a list takes one item without brackets
+			into.Set(reflect.MakeSlice(into.Type(), 1, 1))
+			return decode(value, into.Index(0))
+		}
 		if !ok && into.Type().Elem().Kind() == reflect.String {
 			return errors.New(`is not a list; write ["first", "second"]`)
 		}

@@ -4,28 +4,10 @@ package program
 
 import (
 	"encoding/json"
-	"os"
-	"strings"
 
 	"github.com/trunkline-mq/trunkline/plugins/objects/s3"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
-
-// s3Config is the configuration of the plugin objects/s3.
-type s3Config struct {
-	s3.Options
-	Environment map[string]string `json:"environment,omitempty"` // variables of the server that plugins do not inherit
-}
-
-// open runs in the plugin's process.
-func (c s3Config) open() (*s3.Store, error) {
-	for name, value := range c.Environment {
-		if err := os.Setenv(name, value); err != nil {
-			return nil, err
-		}
-	}
-	return s3.New(c.Options)
-}
 
 func s3Options(t config.Tier) s3.Options {
 	return s3.Options{
@@ -39,12 +21,8 @@ func s3Options(t config.Tier) s3.Options {
 func objectsOptions(t config.Tier, env []string) []byte {
 	plugin := pluginConfig{Data: t.Path}
 	if t.Plugin == config.TierS3 {
-		plugin = pluginConfig{S3: s3Config{s3Options(t), map[string]string{}}}
-		for _, entry := range env {
-			if name, value, _ := strings.Cut(entry, "="); plugin.S3.UsesVariable(name) {
-				plugin.S3.Environment[name] = value
-			}
-		}
+		o := s3Options(t)
+		plugin = pluginConfig{S3: o, Environment: selectVariables(env, o.UsesVariable)}
 	}
 	text, _ := json.Marshal(plugin) // cannot fail: texts
 	return text

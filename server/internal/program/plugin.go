@@ -10,12 +10,15 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/auth/oidc"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper"
 	"github.com/trunkline-mq/trunkline/plugins/objects/dir"
+	"github.com/trunkline-mq/trunkline/plugins/objects/s3"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/jump"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/stated"
 	"github.com/trunkline-mq/trunkline/plugins/sdk"
@@ -38,7 +41,20 @@ type pluginConfig struct {
 	Zookeeper zookeeperConfig `json:"zookeeper,omitzero"`
 	Etcd      etcd.Options    `json:"etcd,omitzero"`
 	Quorum    quorum.Options  `json:"quorum,omitzero"`
-	S3        s3Config        `json:"s3,omitzero"`
+	S3        s3.Options      `json:"s3,omitzero"`
+	OIDC      []oidc.Provider `json:"oidc,omitempty"`
+
+	Environment map[string]string `json:"environment,omitempty"` // variables of the server that plugins do not inherit
+}
+
+func selectVariables(env []string, isNeeded func(name string) bool) map[string]string {
+	selected := make(map[string]string)
+	for _, entry := range env {
+		if name, value, _ := strings.Cut(entry, "="); isNeeded(name) {
+			selected[name] = value
+		}
+	}
+	return selected
 }
 
 type zookeeperConfig struct {
@@ -123,6 +139,11 @@ func refuseLostMetadata(path, logs string) error {
 
 // compose puts the implementation into p.
 func compose(p *sdk.Plugin, cfg pluginConfig) (err error) {
+	for name, value := range cfg.Environment {
+		if err := os.Setenv(name, value); err != nil {
+			return err
+		}
+	}
 	switch p.Kind + "/" + p.Name {
 	case "storage/filelog":
 		p.Storage, err = filelog.New(filelog.Options{Data: cfg.Data, Reserve: cfg.Reserve, Logger: sdk.Logger()})
@@ -156,7 +177,9 @@ func compose(p *sdk.Plugin, cfg pluginConfig) (err error) {
 	case "objects/dir":
 		p.Objects, err = dir.New(cfg.Data)
 	case "objects/s3":
-		p.Objects, err = cfg.S3.open()
+		p.Objects, err = s3.New(cfg.S3)
+	case "auth/oidc":
+		p.Auth, err = openOIDC(cfg.OIDC)
 	case "partitioner/jump":
 		p.Partitioner = jump.New()
 	default:

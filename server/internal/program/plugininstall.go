@@ -17,6 +17,7 @@ import (
 	"syscall"
 
 	"github.com/trunkline-mq/trunkline/plugins/host"
+	"github.com/trunkline-mq/trunkline/plugins/sdk"
 	"github.com/trunkline-mq/trunkline/plugins/sdk/plugintest"
 )
 
@@ -51,11 +52,19 @@ func installPlugin(args []string, stdout, stderr io.Writer) int {
 	if err != nil {
 		return f.fail(exitFailed, "%v; nothing was installed", err)
 	}
+	next := fmt.Sprintf("trunkline plugin reload %s/%s", f.kind, f.name)
+	isNewAuth := f.kind == sdk.KindAuth && done.Replaces == "" && len(f.pinned.SHA256) == 0
+	if isNewAuth {
+		next = "set auth.plugin to " + f.name + ", and restart the server"
+	}
 	if f.target != "" && !f.json {
 		done.warn(stderr)
-		next := fmt.Sprintf("run trunkline plugin reload %s/%s, in a cluster with --all", f.kind, f.name)
-		if f.addsDir {
+		switch {
+		case isNewAuth:
+		case f.addsDir:
 			next = "restart the server, which reads plugins.dir only at its start"
+		default:
+			next = "run " + next + ", in a cluster with --all"
 		}
 		_, _ = fmt.Fprintf(stderr, "%s/%s %s is installed, and entered in %s; now %s\n", f.kind, f.name, done.Version, f.target, next)
 		return exitOK
@@ -63,7 +72,7 @@ func installPlugin(args []string, stdout, stderr io.Writer) int {
 	done.print(stdout, stderr, f.json)
 	if !f.json {
 		_, _ = fmt.Fprintf(stderr, "%s/%s %s is installed; write these lines into the configuration (--write-config YAML does that), "+
-			"then trunkline plugin reload %s/%s\n", f.kind, f.name, done.Version, f.kind, f.name)
+			"then %s\n", f.kind, f.name, done.Version, next)
 	}
 	return exitOK
 }

@@ -47,6 +47,9 @@ func prepare(cfg *config.Config, stderr io.Writer) error {
 	if cfg.Test {
 		return checkFiles(cfg, stderr)
 	}
+	if err := checkProviderFiles(cfg.Auth.OIDC); err != nil {
+		cfg.Warnings = append(cfg.Warnings, err.Error())
+	}
 	return checkLogins(cfg)
 }
 
@@ -60,7 +63,7 @@ func checkLogins(cfg *config.Config) error {
 func checkFiles(cfg *config.Config, stderr io.Writer) error {
 	warnings, certificateErr := server.CheckCertificates(*cfg)
 	_, adminErr := server.AdminPassword(cfg.Auth)
-	err := cmp.Or(certificateErr, adminErr, checkLogins(cfg))
+	err := cmp.Or(certificateErr, adminErr, checkLogins(cfg), checkProviderFiles(cfg.Auth.OIDC))
 	if missing, ok := errors.AsType[*fs.PathError](err); ok && isForAnotherMachine(missing.Path) {
 		_, _ = fmt.Fprintf(stderr, "the certificates and passwords are not checked, because this machine has no %s\n", serviceDir)
 	} else if err != nil {

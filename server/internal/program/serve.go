@@ -61,7 +61,7 @@ func (p *program) serve() error {
 	}
 	s := server.New(server.Options{
 		Config: p.cfg, Listeners: ports, Dialer: new(net.Dialer), FS: vfs.OS(), Metadata: metadataOptions(p.cfg), Version: version, Logger: p.log,
-		Objects: objectsOptions(p.cfg.Tier, os.Environ()),
+		Objects: objectsOptions(p.cfg.Tier, os.Environ()), Auth: oidcOptions(p.cfg.Auth.OIDC, os.Environ()),
 		Launcher: func(data *datadir.Dir) (launch.Launcher, error) {
 			return launch.NewProcesses(data, "/proc/self/exe", p.log)
 		},

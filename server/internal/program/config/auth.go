@@ -1,12 +1,16 @@
 package config
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
 	"net/url"
 	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/configlist"
+	"github.com/trunkline-mq/trunkline/plugins/auth/oidc"
 )
 
 // Auth configures logins. The users themselves are metadata.
@@ -18,7 +22,8 @@ type Auth struct {
 	OpenHTTP          string // "true", "false" or "localhost"
 	Timeout           time.Duration
 
-	Plugin     string // AuthOIDC, or the name of a third party's plugin; empty: there is no auth plugin
+	OIDC       []oidc.Provider // with absolute paths
+	Plugin     string          // AuthOIDC, or the name of a third party's plugin; empty: there is no auth plugin
 	SessionMax time.Duration
 	ConsoleURL string // without a slash at its end; empty: derived from each request
 }
@@ -46,6 +51,9 @@ func authKeys() []key {
 			word(func(c *Config) *string { return &c.Auth.OpenHTTP }, "true", "false", "localhost")},
 		{"auth.timeout", "20s", "", "Time after which a client that has not authenticated is disconnected.",
 			span(func(c *Config) *time.Duration { return &c.Auth.Timeout }, 100*time.Millisecond, 10*time.Minute)},
+		{oidcKey, []any{}, "", "OpenID Connect providers whose tokens clients can log in with, such as " +
+			"[{name: corp, issuer: \"https://login.example.com\", audience: trunkline}]. Use the same list on all brokers.",
+			entryList("docs/reference/configuration.md", parseProviders, func(c *Config) *[]oidc.Provider { return &c.Auth.OIDC })},
 		{authPluginKey, "", "", "Name of a third-party plugin under plugins.auth that checks the secrets of clients, in place of auth.oidc.",
 			parsed("a plugin's name or empty", func(c *Config, s string) error { c.Auth.Plugin = s; return nil })},
 		{"auth.session_max", "24h", "", "Longest time for which a login through auth.oidc or auth.plugin lasts, even if its token expires later.",
@@ -54,6 +62,20 @@ func authKeys() []key {
 			"redirects to /login/callback at this address. If empty, the server uses the address in the request.",
 			parsed("http(s)://HOST[:PORT] or empty", setConsoleURL)},
 	}
+}
+
+func parseProviders(value any) ([]oidc.Provider, error) {
+	all, err := configlist.Parse(value, "provider", func(p *oidc.Provider) (string, error) {
+		err := oidc.Check([]oidc.Provider{*p})
+		return p.Name, cmp.Or(errors.Unwrap(err), err) // Parse adds the provider's name itself
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := oidc.Check(all); err != nil {
+		return nil, fmt.Errorf("is ambiguous: %w", err)
+	}
+	return all, nil
 }
 
 func setConsoleURL(c *Config, text string) error {
@@ -70,12 +92,21 @@ func isWebOrigin(text string) bool {
 	return err == nil && u.Hostname() != "" && (text == "https://"+u.Host || text == "http://"+u.Host)
 }
 
-// applyAuthPlugin selects the auth plugin.
+// applyAuthPlugin selects the auth plugin, and makes the names of files absolute for its process.
 func (l *loader) applyAuthPlugin(a *Auth) {
+	for i := range a.OIDC {
+		l.absolute(oidcKey, &a.OIDC[i].CAFile)
+		l.absolute(oidcKey, &a.OIDC[i].TokenFile)
+		l.absolute(oidcKey, &a.OIDC[i].ClientSecretFile)
+	}
 	_, isConfigured := l.plugins["auth"][a.Plugin]
 	switch {
 	case a.Plugin == AuthOIDC:
 		l.faultOf(authPluginKey, "is only for third-party plugins; remove it, and list the providers in auth.oidc")
+	case a.Plugin != "" && len(a.OIDC) > 0:
+		l.faultOf(authPluginKey, "excludes auth.oidc, because a server has only one auth plugin")
+	case len(a.OIDC) > 0:
+		a.Plugin = AuthOIDC
 	case a.Plugin != "" && !isConfigured:
 		l.faultOf(authPluginKey, "names a plugin, and no plugins.auth.%s is configured; trunkline plugin install shows what to write", clipped(a.Plugin))
 	}

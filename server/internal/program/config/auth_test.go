@@ -1,8 +1,12 @@
 package config
 
 import (
+	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/trunkline-mq/trunkline/plugins/auth/oidc"
 )
 
 func TestIncompleteAdminCredentialsAreRejected(t *testing.T) {
@@ -15,6 +19,56 @@ func TestIncompleteAdminCredentialsAreRejected(t *testing.T) {
 	} {
 		if _, err := open(nil, strings.Fields(env)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", env, err, want)
+		}
+	}
+}
+
+func TestProvidersComeFromFileEnvironmentAndShownConfiguration(t *testing.T) {
+	const list = `[{name: a, issuer: "https://a", audience: x, ca_file: ca.pem}, {name: b, issuer: "https://b", audience: [x, z], browser: false}]`
+	ca, _ := filepath.Abs("ca.pem")
+	want := []oidc.Provider{
+		{Name: "a", Issuer: "https://a", Audience: oidc.List{"x"}, CAFile: ca},
+		{Name: "b", Issuer: "https://b", Audience: oidc.List{"x", "z"}, Browser: new(false)},
+	}
+	check := func(file string, env ...string) Config {
+		t.Helper()
+		c, err := load(t, file, nil, env)
+		if !reflect.DeepEqual(c.Auth.OIDC, want) || c.Auth.Plugin != AuthOIDC {
+			t.Fatalf("%+v, %v", c.Auth, err)
+		}
+		return c
+	}
+	check("", "TRUNKLINE_AUTH_OIDC="+list)
+	shown, err := Show([]string{"-c", check("auth: {oidc: " + list + "}").File}, nil, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	check(shown)
+}
+
+func TestAuthPluginErrorsNameTheOptionAndHideSecrets(t *testing.T) {
+	const corp = "oidc: [{name: corp, issuer: 'https://h', audience: a"
+	for text, want := range map[string]string{
+		"oidc: {name: corp}":                         "auth.oidc is not a list",
+		"oidc: [{name: corp, issuer: 'https://h'}]":  "corp: audience is required",
+		"oidc: [{name: corp, audience: 123}]":        "corp: audience is not a text",
+		"oidc: [{name: corp,\n issuer: 'http://h'}]": ":2: auth.oidc corp: issuer",
+		corp + ",\n group_claim: g}]":                ":2: auth.oidc corp: unknown option group_claim; did you mean groups_claim?",
+		corp + ", client_secret: hunter2}]":          "client_secret_file",
+		corp + ", jwks_url: 'https://a:hunter2@h'}]": "jwks_url",
+		corp + ", browser: never}]":                  "neither true nor false",
+		corp + "}], plugin: mine":                    "excludes auth.oidc",
+		"plugin: mine":                               "no plugins.auth.mine",
+		"plugin: oidc":                               "list the providers in auth.oidc",
+		"session_max: 0s":                            "from 1s",
+		"console_url: 'https://h/login/callback'":    "leave out any path",
+		"console_url: 'https://a:hunter2@h'":         "https://HOST",
+
+		corp + "}, {name: b, issuer: 'https://h', audience: b}]": "the same issuer",
+	} {
+		_, err := load(t, "auth: {"+text+"}", nil, nil)
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: %v", text, err)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/trunkline-mq/trunkline/internal/configlist"
 	"github.com/trunkline-mq/trunkline/internal/secretfile"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
@@ -18,9 +19,12 @@ import (
 const (
 	bridgesKey = "bridges"
 	mirrorsKey = "mirrors"
+	oidcKey    = "auth.oidc"
 )
 
-func isLinkList(name string) bool { return name == bridgesKey || name == mirrorsKey }
+func isEntryList(name string) bool {
+	return name == bridgesKey || name == mirrorsKey || name == oidcKey
+}
 
 // Links are the processes that copy data from or to other systems.
 type Links struct {
@@ -38,15 +42,15 @@ func linkKeys() []key {
 }
 
 func bridges() kind {
-	return linkList("docs/guides/bridges.md", bridge.Parse, func(c *Config) *[]bridge.Config { return &c.Bridges })
+	return entryList("docs/guides/bridges.md", bridge.Parse, func(c *Config) *[]bridge.Config { return &c.Bridges })
 }
 
 func mirrors() kind {
-	return linkList("docs/reference/mirrors.md", bridge.ParseMirrors, func(c *Config) *[]bridge.Mirror { return &c.Mirrors })
+	return entryList("docs/reference/mirrors.md", bridge.ParseMirrors, func(c *Config) *[]bridge.Mirror { return &c.Mirrors })
 }
 
-// linkList reads a list. A text, as in the environment, contains the list in YAML.
-func linkList[T any](page string, parse func(any) ([]T, error), field func(*Config) *[]T) kind {
+// entryList reads a list. A text, as in the environment, contains the list in YAML.
+func entryList[T any](page string, parse func(any) ([]T, error), field func(*Config) *[]T) kind {
 	return kind{"a list; the page " + page + " has an example", func(c *Config, value any) error {
 		if text, ok := value.(string); ok {
 			value = []any{}
@@ -84,9 +88,9 @@ func (l *loader) warnOfBridgeFiles(c *Config) {
 	}
 }
 
-// locateBridgeFault moves the origin of bridges or mirrors to the line that a fault is about, if they come from the file.
-func (l *loader) locateBridgeFault(key string, err error) {
-	var fault *bridge.PathError
+// locateEntryFault moves the origin of a list to the line that a fault is about, if the list comes from the file.
+func (l *loader) locateEntryFault(key string, err error) {
+	var fault *configlist.PathError
 	if !errors.As(err, &fault) || !l.inFile[key] {
 		return
 	}

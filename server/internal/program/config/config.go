@@ -189,7 +189,7 @@ type loader struct {
 	faults   []string
 	warnings []string
 	home     home
-	links    map[string]*yaml.Node // values of bridges and mirrors in the file
+	links    map[string]*yaml.Node // values of bridges, mirrors and auth.oidc in the file
 
 	formerData string // the value of data as earlier versions have read it: with its CR, or as a number
 }
@@ -331,7 +331,7 @@ func (l *loader) apply(c *Config) {
 		}
 		if err := k.set(c, l.values.Get(k.name)); err != nil {
 			l.bad[k.name] = true
-			l.locateBridgeFault(k.name, err)
+			l.locateEntryFault(k.name, err)
 			l.faultOf(k.name, "%v", err)
 		}
 	}

@@ -170,7 +170,7 @@ func (r *fileReader) key(name string, line int, value *yaml.Node) {
 	switch {
 	case below && slices.Contains(pluginKinds(), kind):
 		r.readPlugins(kind, value)
-	case isLinkList(name) && mapping, isKafkaList(name) && value.Kind == yaml.SequenceNode:
+	case isEntryList(name) && mapping, isKafkaList(name) && value.Kind == yaml.SequenceNode:
 		r.value(name, line, value)
 	case r.known(name) && null:
 		r.faultAt(line, "%s has no value; write one, or leave the option out", name)
@@ -206,7 +206,7 @@ func (r *fileReader) value(name string, line int, n *yaml.Node) {
 	if n.Tag == "!!timestamp" || n.Tag == "!!float" {
 		value = n.Value
 	}
-	if isLinkList(name) {
+	if isEntryList(name) {
 		if r.links == nil {
 			r.links = make(map[string]*yaml.Node)
 		}

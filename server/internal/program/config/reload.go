@@ -90,7 +90,7 @@ const hidden = "(hidden)"
 // shown is a value as it may be printed and logged.
 func (k *key) shown(value string) string {
 	hasLogin := k.name == schemasURLKey && strings.Contains(value, "@")
-	if hasLogin || slices.Contains(secretKeys(), k.name) && value != "" || isLinkList(k.name) && value != "[]" {
+	if hasLogin || slices.Contains(secretKeys(), k.name) && value != "" || isEntryList(k.name) && value != "[]" {
 		return hidden
 	}
 	return value

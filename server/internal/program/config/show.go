@@ -29,7 +29,7 @@ func Show(args, env []string, origin bool) (string, error) {
 		e := entry{name: k.name, value: l.values.Get(k.name)}
 		if text, ok := e.value.(string); ok {
 			e.value = k.shown(text)
-		} else if isLinkList(k.name) {
+		} else if isEntryList(k.name) {
 			e.value = withoutSecrets(e.value)
 		}
 		if origin {
