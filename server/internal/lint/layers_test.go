@@ -230,6 +230,7 @@ var layers = map[string][]string{
 	"server/test/harness/natsd":        {"server/test/harness"},
 	"server/test/harness/trouble":      {"server/test/harness", "server/internal/broker"},
 
+	"server/test/harness/tokenclients":  {"server/test/harness", "clients/go"},
 	"server/test/harness/s3server":      {},
 	"server/test/harness/membroker":     {"server/test/harness/sim/memstore", "server/internal", "plugins", "protocol"},
 	"server/test/harness/sim/membucket": {"plugins/objects"},
@@ -312,11 +313,14 @@ var knows = map[string][]string{
 	"github.com/spf13/viper":                {"server/internal/program/config"},
 	"github.com/hashicorp/go-plugin":        {"plugins/host", "plugins/sdk", "plugins/internal/handshake"},
 	"github.com/go-zookeeper":               {"plugins/metadata/zookeeper", "plugins/metadata/zookeeper/zookeepertest"},
-	"github.com/nats-io/nats.go":            {"plugins/bridge/nats", "server/internal/mirror", "server/test/harness/natsd", "server/test/harness/scenario"},
 	"github.com/nats-io/nats-server":        {"server/test/harness/natsd"},
+	"github.com/nats-io/nats.go": {
+		"plugins/bridge/nats", "server/internal/mirror",
+		"server/test/harness/natsd", "server/test/harness/scenario", "server/test/harness/tokenclients",
+	},
 	"github.com/twmb/franz-go": {
 		"server/internal/front/kafka", "server/internal/front/kafka/wire",
-		"server/internal/mirror", "server/test/harness/kafkaconn",
+		"server/internal/mirror", "server/test/harness/kafkaconn", "server/test/harness/tokenclients",
 	},
 	"github.com/segmentio/kafka-go":         {},
 	"github.com/nats-io/jsm.go":             {},
