@@ -8,9 +8,6 @@ import (
 	"bytes"
 	"context"
 	_ "embed"
-	"errors"
-	"fmt"
-	"hash/crc32"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -25,8 +22,6 @@ import (
 const (
 	// Version is the one in pom.xml.
 	Version = "4.3.1"
-	// downloadPatience bounds the first run on a machine; about 130 MB come then.
-	downloadPatience = 4 * time.Minute
 	// Patience bounds a run of one of Kafka's tools.
 	Patience = 3 * time.Minute
 )
@@ -55,7 +50,7 @@ var serverOptions = []string{"-server", "-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX
 func Find(t testing.TB) *Java {
 	t.Helper()
 	program := testenv.Program(t, "java")
-	jars, err := fetchJars(t)
+	jars, err := harness.FetchArtifacts(t, "kafka-"+Version, project)
 	if err != nil {
 		harness.Missing(t, "Kafka %s is not there: %v", Version, err)
 	}
@@ -73,48 +68,6 @@ func (j *Java) Tuned() *Java {
 	tuned := *j
 	tuned.options = serverOptions
 	return &tuned
-}
-
-// fetchJars returns the directory with the jars. It is filled under another name, so that it is whole when it is there.
-func fetchJars(t testing.TB) (string, error) {
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		cache = os.TempDir()
-	}
-	cache = filepath.Join(cache, "trunkline-test")
-	jars := filepath.Join(cache, fmt.Sprintf("kafka-%s-%08x", Version, crc32.ChecksumIEEE(project)))
-	if _, err := os.Stat(jars); err == nil {
-		return jars, nil
-	}
-	maven, err := exec.LookPath("mvn")
-	if err != nil {
-		return "", errors.New("mvn is not installed; make test-tools installs it")
-	}
-	if err := os.MkdirAll(cache, 0o755); err != nil {
-		return "", err
-	}
-	fresh, err := os.MkdirTemp(cache, "fetching-")
-	if err != nil {
-		return "", err
-	}
-	defer func() { _ = os.RemoveAll(fresh) }()
-	pom := filepath.Join(fresh, "pom.xml")
-	if err := os.WriteFile(pom, project, 0o644); err != nil {
-		return "", err
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), downloadPatience)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, maven, "-q", "-B", "-f", pom, "-Dkafka.version="+Version,
-		"dependency:copy-dependencies", "-DoutputDirectory="+filepath.Join(fresh, "jars"))
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("mvn: %w\n%s", err, out)
-	}
-	if err := os.Rename(filepath.Join(fresh, "jars"), jars); err != nil {
-		if _, there := os.Stat(jars); there != nil { // another process may have finished first
-			return "", err
-		}
-	}
-	return jars, nil
 }
 
 // Command is a JVM that runs class.
