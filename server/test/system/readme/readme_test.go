@@ -133,6 +133,7 @@ var runElsewhere = map[string]string{
 	"docs/guides/erase.md":      "system/standby",
 	"docs/guides/containers.md": "release/dist",
 	"docs/guides/kubernetes.md": "release/kubernetes",
+	"docs/guides/sso.md":        "release/login",
 	"docs/guides/java.md":       "release/guides",
 	"docs/guides/javascript.md": "release/guides",
 }
