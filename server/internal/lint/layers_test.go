@@ -271,7 +271,7 @@ func rowAllows(row []string, pkg, imported string) bool {
 
 // frontMayShared is what front ends may import of the root's internal: requests, names and helpers without state.
 var frontMayShared = []string{
-	"access", "backoff", "command", "group", "iolock", "natsbucket", "recordjson",
+	"access", "backoff", "command", "group", "iolock", "natsbucket", "oauthflow", "recordjson",
 	"request", "schema", "sequence", "setting", "switchover", "tlsconf", "where", "words",
 }
 

@@ -56,7 +56,7 @@ func (s *Server) addConsoleAndAPI() {
 		return
 	}
 	s.http.SetAPI(api.New(s.gate))
-	s.http.Mount("/", console.New(s.gate))
+	s.http.Mount("/", console.New(s.gate, s.opt.Config.Auth.ConsoleURL))
 	scheme := "http"
 	if s.certs.tls != nil {
 		scheme = "https"

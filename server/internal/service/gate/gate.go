@@ -162,8 +162,8 @@ func (l Login) revoked() *errcode.Error {
 		fmt.Sprintf("user %s was removed, or its credential was changed", l.User), "connect again with valid credentials")
 }
 
-// errWrong has no reason, because that would show which users exist.
-var errWrong = errcode.New(errcode.NotAuthenticated, "authentication failed", "check the user and the password, token, nkey or certificate")
+// ErrWrong has no reason, because that would show which users exist.
+var ErrWrong = errcode.New(errcode.NotAuthenticated, "authentication failed", "check the user and the password, token, nkey or certificate")
 
 var (
 	errTooMany = errcode.New(errcode.LimitExceeded, "too many authentication attempts are waiting, or have failed from this address", "try again later")
@@ -217,7 +217,7 @@ func (g *Gate) logIn(ctx context.Context, address string, p access.Proof, curren
 	if !p.HasSecret() && p.Certificate == nil {
 		return Login{}, access.ErrNoLogin
 	}
-	return Login{}, errWrong
+	return Login{}, ErrWrong
 }
 
 // RefuseLogin records a login that fails before any check of its credentials, and returns the error.

@@ -37,11 +37,11 @@ func (g *Gate) judge(ctx context.Context, p access.Proof, secret, current string
 	owner, err := g.plugin.authenticate(ctx, auth.Credentials{Name: p.User, Secret: secret})
 	switch {
 	case auth.IsRejected(err):
-		return verdict{reason: err.Error(), refusal: errWrong}
+		return verdict{reason: err.Error(), refusal: ErrWrong}
 	case err != nil:
 		return verdict{reason: err.Error(), refusal: errUnavailable}
 	case time.Until(owner.Expiry) < time.Millisecond: // Kafka's clients would take 0 ms for no limit
-		return verdict{reason: "the token expired at " + owner.Expiry.UTC().Format(time.RFC3339), refusal: errWrong}
+		return verdict{reason: "the token expired at " + owner.Expiry.UTC().Format(time.RFC3339), refusal: ErrWrong}
 	}
 	claims := access.Claims{Provider: owner.Provider, Issuer: owner.Issuer, Subject: owner.Subject, Groups: owner.Groups}
 	v := verdict{owner: owner, login: Login{Identity: claims.Identity().String(), Expires: owner.Expiry}}
@@ -77,7 +77,7 @@ func (g *Gate) admit(ctx context.Context, address string, v verdict) (Login, *er
 		details = append(details, "note", v.owner.Note)
 	}
 	g.record(g.logins, v.login.Actor(address), details...)
-	if v.refusal == errWrong {
+	if v.refusal == ErrWrong {
 		_ = g.checks.run(ctx, address, func() bool { return false }) // delays the next guess, as a full lane does too
 	}
 	return Login{}, v.refusal
@@ -160,7 +160,7 @@ func (g *Gate) Redeem(ctx context.Context, address string, grant auth.Grant) (to
 	}
 	v := verdict{reason: fmt.Sprint("redeem the authorization code: ", withoutSecret(err.Error(), grant.Code)), refusal: errUnavailable}
 	if auth.IsRejected(err) {
-		v.refusal = errWrong
+		v.refusal = ErrWrong
 	}
 	_, refusal := g.admit(ctx, address, v)
 	return "", refusal

@@ -123,7 +123,8 @@ func (v *visit) connections() *errcode.Error {
 	if err != nil {
 		return err
 	}
-	l := paginate(v.r.Form, all.Connections, func(c answer.Connection) string { return c.Address + " " + c.Name + " " + c.User }, orders[answer.Connection]{
+	text := func(c answer.Connection) string { return c.Address + " " + c.Name + " " + c.User + " " + c.Identity }
+	l := paginate(v.r.Form, all.Connections, text, orders[answer.Connection]{
 		"pending": func(c answer.Connection) float64 { return float64(c.PendingBytes) },
 		"in":      func(c answer.Connection) float64 { return float64(c.BytesIn) },
 		"out":     func(c answer.Connection) float64 { return float64(c.BytesOut) },

@@ -143,13 +143,14 @@ var results = map[string]string{
 
 type console struct {
 	gate     *web.Gate
+	url      string // auth.console_url; may be empty
 	sessions sessions
 	streams  [streamKinds]atomic.Int32 // in progress
 }
 
-// New returns the handler for the path / and all below it.
-func New(gate *web.Gate) http.Handler {
-	c, mux := &console{gate: gate}, http.NewServeMux()
+// New returns the handler for the path / and all below it. url is the origin at which browsers reach it, or "".
+func New(gate *web.Gate, url string) http.Handler {
+	c, mux := &console{gate: gate, url: url}, http.NewServeMux()
 	for _, page := range routes {
 		h := c.guard(page)
 		mux.Handle("GET "+page.path, h)
@@ -160,6 +161,8 @@ func New(gate *web.Gate) http.Handler {
 	mux.Handle("GET /static/{file}", http.FileServerFS(files))
 	mux.HandleFunc("GET /login", c.login)
 	mux.HandleFunc("POST /login", c.login)
+	mux.HandleFunc("GET /login/start", c.startSignOn)
+	mux.HandleFunc("GET "+callbackPath, c.finishSignOn)
 	mux.HandleFunc("POST /logout", c.logout)
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) { c.refuse(w, r, errNoPage) })
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -187,7 +190,8 @@ func (c *console) guard(page route) http.Handler {
 			}
 		}
 		err := v.parseForm(3*int64(c.gate.Records.PayloadMax) + formBytes) // a form may need three bytes for one
-		v.set(data{"Sections": visible, "May": offers{client}, "User": client.User(), "HasSession": c.sessions.has(r), "Done": results[r.Form.Get("done")]})
+		v.set(data{"Sections": visible, "May": offers{client}, "Done": results[r.Form.Get("done")]})
+		v.set(data{"User": client.User(), "Identity": client.Identity(), "HasSession": c.sessions.has(r)})
 		if err == nil {
 			err = page.handle(v)
 		}
@@ -203,7 +207,7 @@ func (c *console) refuse(w http.ResponseWriter, r *http.Request, err *errcode.Er
 		c.newVisit(w, r, route{section: "/", title: "Trunkline"}).fail(err)
 		return
 	}
-	c.newVisit(w, r, loginPage).render(http.StatusUnauthorized, data{"Next": r.URL.RequestURI()})
+	c.loginVisit(w, r).render(http.StatusUnauthorized, data{"Next": r.URL.RequestURI()})
 }
 
 // data is the input of a template.

@@ -132,7 +132,7 @@ func TestSessionsAreLimitedAndExpire(t *testing.T) {
 		logIn := func(user string) *http.Request {
 			<-time.After(time.Second)
 			r := httptest.NewRequest(http.MethodGet, "/", nil)
-			r.AddCookie(&http.Cookie{Name: cookieOf(r).Name, Value: s.begin(gate.Trusted(user, ""))})
+			r.AddCookie(&http.Cookie{Name: cookieName(r), Value: s.begin(gate.Trusted(user, ""))})
 			return r
 		}
 		other, oldest, second := logIn("bert"), logIn("anna"), logIn("anna")
@@ -164,7 +164,7 @@ func TestPagesWithoutALoginHaveThePolicy(t *testing.T) {
 	for path, want := range map[string]int{"/static/console.js": http.StatusOK,
 		"/static/nothing": http.StatusNotFound, "/pages/layout.html": http.StatusNotFound} {
 		w := httptest.NewRecorder()
-		New(nil).ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+		New(nil, "").ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 		if w.Code != want || w.Header().Get("Content-Security-Policy") != policy {
 			t.Errorf("%s: %d %v", path, w.Code, w.Header())
 		}

@@ -38,7 +38,7 @@ func TestCookieIsSecureBehindAProxyWithTLS(t *testing.T) {
 	for header, want := range map[[2]string]bool{{"Origin", "https://a"}: true, {"X-Forwarded-Proto", "https"}: true, {"Origin", "http://a"}: false} {
 		r := httptest.NewRequest("POST", "/login", nil)
 		r.Header.Set(header[0], header[1])
-		if got := cookieOf(r).Secure; got != want {
+		if got := new(console).cookieOf(r).Secure; got != want {
 			t.Errorf("%q: %t", header, got)
 		}
 	}

@@ -19,9 +19,9 @@ import (
 
 const (
 	sessionTime = 12 * time.Hour
-	// sessionsMax limits the sessions of one user. A further login ends the user's oldest.
+	// sessionsMax limits the sessions of one user and identity. A further login ends their oldest.
 	sessionsMax = 32
-	loginBytes  = 32 << 10
+	loginBytes  = 128 << 10 // a token may have 32 KiB, and a form may need three bytes for one
 )
 
 // session is a browser's login. It has no secret, and web.Gate refuses it once the user's credential has changed.
@@ -39,10 +39,16 @@ type sessions struct {
 	all map[sessionKey]session
 }
 
-// cookieOf returns the session cookie without a value. Its name has the port, because brokers on one host share cookies.
-func cookieOf(r *http.Request) *http.Cookie {
+// cookieName has the port, because brokers on one host share cookies.
+func cookieName(r *http.Request) string {
 	_, port, _ := net.SplitHostPort(r.Host)
-	return &http.Cookie{Name: "trunkline-session" + port, Path: "/", HttpOnly: true, Secure: usesHTTPS(r), SameSite: http.SameSiteLaxMode}
+	return "trunkline-session" + port
+}
+
+// cookieOf returns the session cookie without a value.
+func (c *console) cookieOf(r *http.Request) *http.Cookie {
+	isSecure := usesHTTPS(r) || c.url == "https://"+r.Host
+	return &http.Cookie{Name: cookieName(r), Path: "/", HttpOnly: true, Secure: isSecure, SameSite: http.SameSiteLaxMode}
 }
 
 // usesHTTPS reports whether the browser uses TLS, also if a proxy ends it.
@@ -53,7 +59,7 @@ func usesHTTPS(r *http.Request) bool {
 }
 
 func keyOf(r *http.Request) sessionKey {
-	cookie, err := r.Cookie(cookieOf(r).Name)
+	cookie, err := r.Cookie(cookieName(r))
 	if err != nil {
 		return sessionKey{}
 	}
@@ -71,7 +77,7 @@ func (s *sessions) begin(login gate.Login) string {
 	maps.DeleteFunc(s.all, func(_ sessionKey, old session) bool { return now.After(old.end) })
 	var own []sessionKey
 	for key, old := range s.all {
-		if old.login.User == login.User {
+		if old.login.User == login.User && old.login.Identity == login.Identity {
 			own = append(own, key)
 		}
 	}
@@ -80,7 +86,11 @@ func (s *sessions) begin(login gate.Login) string {
 		delete(s.all, own[0])
 	}
 	value := rand.Text()
-	s.all[sha256.Sum256([]byte(value))] = session{login, now.Add(sessionTime)}
+	end := now.Add(sessionTime)
+	if !login.Expires.IsZero() && login.Expires.Before(end) {
+		end = login.Expires
+	}
+	s.all[sha256.Sum256([]byte(value))] = session{login, end}
 	return value
 }
 
@@ -112,18 +122,20 @@ func (s *sessions) end(r *http.Request) {
 	delete(s.all, key)
 }
 
-var loginPage = route{template: "login", title: "Log in"}
-
 // ownPath matches the addresses to which a login may lead. Browsers take // and /\ for another host, and ignore tabs.
 var ownPath = regexp.MustCompile(`^/([a-z?][^\\\x00-\x20]*)?$`)
 
-func (c *console) login(w http.ResponseWriter, r *http.Request) {
-	v, users := c.newVisit(w, r, loginPage), c.gate.Service.Gate()
-	err := v.parseForm(loginBytes)
-	name, secret, next := strings.TrimSpace(r.PostForm.Get("user")), r.PostForm.Get("secret"), r.PostForm.Get("next")
-	if !ownPath.MatchString(next) {
-		next = "/"
+func pathAfterLogin(wanted string) string {
+	if ownPath.MatchString(wanted) {
+		return wanted
 	}
+	return "/"
+}
+
+func (c *console) login(w http.ResponseWriter, r *http.Request) {
+	v, users := c.loginVisit(w, r), c.gate.Service.Gate()
+	err := v.parseForm(loginBytes)
+	name, secret, next := strings.TrimSpace(r.PostForm.Get("user")), r.PostForm.Get("secret"), pathAfterLogin(r.PostForm.Get("next"))
 	v.set(data{"Name": name, "Next": next})
 	switch {
 	case !users.HasUsers():
@@ -138,7 +150,7 @@ func (c *console) login(w http.ResponseWriter, r *http.Request) {
 		proof = access.Proof{Token: strings.TrimSpace(secret)}
 	}
 	login, err := users.LogIn(r.Context(), r.RemoteAddr, proof)
-	if login.User == "" && (err == nil || err.Code == errcode.NotAuthenticated) {
+	if login.User == "" && (err == nil || err == gate.ErrWrong || err == access.ErrNoLogin) {
 		err = errcode.New(errcode.NotAuthenticated, "the user, the password or the token is wrong", "")
 	}
 	if err == nil {
@@ -149,14 +161,14 @@ func (c *console) login(w http.ResponseWriter, r *http.Request) {
 
 func (v *visit) replaceSession(login gate.Login) {
 	v.sessions.end(v.r)
-	cookie := cookieOf(v.r)
+	cookie := v.cookieOf(v.r)
 	cookie.Value = v.sessions.begin(login)
 	http.SetCookie(v.w, cookie)
 }
 
 func (c *console) logout(w http.ResponseWriter, r *http.Request) {
 	c.sessions.end(r)
-	cookie := cookieOf(r)
+	cookie := c.cookieOf(r)
 	cookie.MaxAge = -1
 	http.SetCookie(w, cookie)
 	http.Redirect(w, r, "/login", http.StatusSeeOther)

@@ -92,16 +92,21 @@ func (v *visit) addUser() *errcode.Error {
 	}
 	v.set(data{"IsFirst": !v.gate.Service.Gate().HasUsers()})
 	form := v.r.PostForm
+	identity := strings.TrimSpace(form.Get("identity"))
 	switch {
 	case !v.isPost():
 		return v.show(nil)
 	case form.Get("password") != form.Get("again"):
 		return v.show(data{"Err": errPasswordsDiffer})
-	case form.Get("password") == "" && !form.Has("token"):
-		return v.show(data{"Err": errcode.New(errcode.BadArgs, "the user could not log in", "give it a password or a token")})
+	case form.Get("password") == "" && !form.Has("token") && identity == "":
+		return v.show(data{"Err": errcode.New(errcode.BadArgs, "the user could not log in", "give it a password or a token, or an identity")})
 	}
-	added, err := v.gate.Command(v.r.Context(), v.client, protocol.User, "ADD", strings.TrimSpace(form.Get("name")),
-		"password="+url.PathEscape(form.Get("password")), fmt.Sprint("token=", form.Has("token")), fmt.Sprint("admin=", form.Has("admin")))
+	words := []string{"ADD", strings.TrimSpace(form.Get("name")),
+		"password=" + url.PathEscape(form.Get("password")), fmt.Sprint("token=", form.Has("token")), fmt.Sprint("admin=", form.Has("admin"))}
+	if identity != "" {
+		words = append(words, "identity="+url.PathEscape(identity))
+	}
+	added, err := v.gate.Command(v.r.Context(), v.client, protocol.User, words...)
 	if err != nil {
 		return v.show(data{"Err": err})
 	}
