@@ -124,8 +124,12 @@ func (s *Set) Matches(c Claims) (all []Match) {
 // ChoiceError reports that a client must name one of some users.
 type ChoiceError struct{ Users []string }
 
+// Error lists several users in a form that trunkline login reads.
 func (e *ChoiceError) Error() string {
-	return "the client must choose among these users: " + strings.Join(e.Users, ", ")
+	if len(e.Users) == 1 {
+		return "the identity matches only the user " + e.Users[0]
+	}
+	return "the identity matches several users: " + strings.Join(e.Users, ", ")
 }
 
 // Select returns the user of a client. The user name in its proof chooses among several. It is no choice if it is the

@@ -54,7 +54,7 @@ func Status(w http.ResponseWriter, err *errcode.Error) (int, *errcode.Error) {
 		w.Header().Set("WWW-Authenticate", `Basic realm="Trunkline", charset="UTF-8"`)
 		hint := "send a user and its password, or a bearer token"
 		if gate.Choices(err) != nil {
-			hint = "use basic authentication, with one of them as the user and the token as the password"
+			hint = "use basic authentication, with a matching user, and the token as the password"
 		}
 		err = errcode.New(err.Code, err.What, hint)
 	}

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// PluginTime limits a call to the auth plugin, including the wait for a free slot.
-	PluginTime = 5 * time.Second
+	// PluginTime limits a call to the auth plugin, including the wait for a free slot. It is below the HTTP port's time for a response.
+	PluginTime = 4 * time.Second
 	// pluginCallsMax limits the calls in flight, each of which holds copies of a secret.
 	pluginCallsMax = 256
 	// cacheTime is how long an identity is reused, because every HTTP request logs in.
