@@ -171,6 +171,8 @@ type Connection struct {
 	PendingBytes  int64     `json:"pending_bytes"`
 	BytesIn       int64     `json:"bytes_in"`
 	BytesOut      int64     `json:"bytes_out"`
+
+	Identity string `json:"identity,omitempty"` // PROVIDER:sub=SUBJECT, after a login through an identity provider
 }
 
 // Connections lists the clients of all brokers.

@@ -7,15 +7,24 @@ import (
 	"iter"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
+	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
 // Reading is a GET in progress.
 type Reading struct {
-	s        *stream
+	client   *Client
+	stream   atomic.Pointer[stream] // replaced when the reading continues on a new connection
+	isClosed atomic.Bool
 	answered []string // used by the reader until its goroutine ends
 	next     []string
+
+	from    string // the address of the current GET
+	left    int    // records that may still follow
+	reached Offset // after the last record that the current GET has yielded; 0: none
 }
 
 // Get reads up to count records that exist now, starting at an address. It reads the partitions in ascending order.
@@ -27,21 +36,73 @@ func (c *Client) Get(ctx context.Context, address string, count int) (*Reading, 
 	if count < 1 {
 		return nil, invalid("cannot read %d records; ask for 1 or more", count)
 	}
-	s, err := c.newStream(ctx, "get "+address, "")
-	if err != nil {
-		return nil, fmt.Errorf("get %s: %w", address, err)
-	}
-	r := &Reading{s: s}
-	if err := s.link.Send("GET "+address+" "+strconv.Itoa(count), link.Request{Done: r.finish}); err != nil {
-		s.close()
-		return nil, fmt.Errorf("get %s: %w", address, err)
+	r := &Reading{client: c, from: address, left: count}
+	if err := r.request(ctx); err != nil {
+		return nil, err
 	}
 	return r, nil
 }
 
+// request sends the GET on a new connection.
+func (r *Reading) request(ctx context.Context) error {
+	s, err := r.client.newStream(ctx, "get "+r.from, "")
+	if err != nil {
+		return fmt.Errorf("get %s: %w", r.from, err)
+	}
+	r.stream.Store(s)
+	if r.isClosed.Load() { // Close may have seen only the previous stream
+		s.close()
+	}
+	if err := s.link.Send("GET "+r.from+" "+strconv.Itoa(r.left), link.Request{Done: r.finish}); err != nil {
+		s.close()
+		return fmt.Errorf("get %s: %w", r.from, err)
+	}
+	return nil
+}
+
+// resumeAddress returns where the reading continues after an error, or "". A server reads no AUTH while it answers a GET,
+// so a reading of one partition renews its login with a new connection.
+func (r *Reading) resumeAddress(failure error) string {
+	if failure == nil || r.client.opt.Token == nil || r.reached == 0 || r.left == 0 || isAsync(failure) || !fault.IsRetriable(failure) {
+		return ""
+	}
+	at, err := address.Parse([]byte(r.from))
+	if err != nil || at.Partition < 0 {
+		return ""
+	}
+	at.Position = address.Position{Kind: address.Offset, N: int64(r.reached)}
+	return at.String()
+}
+
+// messages yields the records of the first GET and of those that continue it. It returns false after a break.
+func (r *Reading) messages(ctx context.Context, yield func(*Record, error) bool) (isFinished bool) {
+	for {
+		s, from := r.stream.Load(), ""
+		for rec, err := range s.messages(ctx) {
+			if err == nil {
+				r.left--
+				r.reached = rec.Offset + 1
+			}
+			from = r.resumeAddress(err)
+			if from == "" && !yield(rec, err) {
+				return false
+			}
+		}
+		s.close()
+		if from == "" {
+			return true
+		}
+		r.from = from
+		r.reached = 0
+		if err := r.request(ctx); err != nil {
+			return yield(nil, err)
+		}
+	}
+}
+
 // finish runs on the reader after the last record.
 func (r *Reading) finish(a link.Answer) {
-	s := r.s
+	s := r.stream.Load()
 	if s.final, s.whole = a.Err, true; a.Err == nil {
 		r.answered = strings.Fields(string(a.Detail))
 	}
@@ -52,13 +113,11 @@ func (r *Reading) finish(a link.Answer) {
 func (r *Reading) Messages(ctx context.Context) iter.Seq2[*Record, error] {
 	return func(yield func(*Record, error) bool) {
 		var last error
-		for rec, err := range r.s.messages(ctx) {
-			if last = err; !yield(rec, err) {
-				return
-			}
-		}
-		r.s.close()
-		if last == nil || isAsync(last) {
+		isFinished := r.messages(ctx, func(rec *Record, err error) bool {
+			last = err
+			return yield(rec, err)
+		})
+		if isFinished && (last == nil || isAsync(last)) {
 			r.next = r.answered
 		}
 	}
@@ -74,4 +133,7 @@ func isAsync(err error) bool {
 func (r *Reading) Next() []string { return r.next }
 
 // Close ends the reading and waits for its goroutines. It may be called more than once.
-func (r *Reading) Close() { r.s.close() }
+func (r *Reading) Close() {
+	r.isClosed.Store(true)
+	r.stream.Load().close()
+}

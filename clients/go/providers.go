@@ -17,8 +17,7 @@ type BrowserLogin = answer.BrowserLogin
 // ProviderList is the result of Providers.
 type ProviderList struct {
 	Providers []BrowserLogin // empty if the server offers no login with a browser
-	Server    ServerInfo
-	UsesTLS   bool // the list was received over TLS
+	UsesTLS   bool           // the list was received over TLS
 }
 
 // Providers lists the identity providers at which people can log in to a server. It takes the arguments of Dial, and
@@ -43,7 +42,7 @@ func Providers(ctx context.Context, url string, opts ...Option) (*ProviderList, 
 // listProviders sends PROVIDERS instead of CONNECT.
 func (g *greeter) listProviders(usesTLS bool) error {
 	list := g.opt.providers
-	*list = ProviderList{Server: g.info.ServerInfo, UsesTLS: usesTLS}
+	*list = ProviderList{UsesTLS: usesTLS}
 	_, _ = fmt.Fprint(g.conn, "PROVIDERS\r\n") // after a failure the read fails too, with the server's reason
 	for {
 		if err := g.read(); err != nil {
@@ -51,8 +50,8 @@ func (g *greeter) listProviders(usesTLS bool) error {
 		}
 		switch g.frame.Kind {
 		case line.FrameInfo, line.FramePing:
-		case line.FrameOK:
-			return decode("PROVIDERS", g.frame.Detail, &list.Providers)
+		case line.FrameData:
+			return decode("PROVIDERS", g.frame.Payload, &list.Providers)
 		case line.FrameErr, line.FrameAsyncErr:
 			switch errcode.Code(g.frame.Code) {
 			case errcode.BadVerb, errcode.NotSupported, errcode.NotAuthenticated: // the server does not have the verb

@@ -129,6 +129,9 @@ func (h *streamLink) Message(f *line.Frame) error {
 func (h *streamLink) Drained() error { return cmp.Or(h.stream.drained(), h.revoked) }
 
 func (h *streamLink) Async(code errcode.Code, err error) {
+	if h.stream.whole && code == errcode.NotAuthenticated { // the GET was answered before the login ended
+		return
+	}
 	r := h.stream.resumer
 	if code == errcode.NotAllowed && (r == nil || r.isRevoked(err)) {
 		h.revoked = &finalError{err}

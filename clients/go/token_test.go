@@ -120,10 +120,28 @@ func TestTestTokenSendsLongTokenWithoutShowingIt(t *testing.T) {
 }
 
 func TestProvidersSendsNoCredentials(t *testing.T) {
-	for answer, want := range map[string]int{`+OK [{"name":"corp"}]`: 1, "+OK []": 0, "-ERR BAD_VERB 'x'": 0, "-ERR NOT_AUTHENTICATED 'x'": 0} {
+	for answer, want := range map[string]int{"DATA 4\n< [{}]": 1, "DATA 2\n< []": 0, "-ERR BAD_VERB 'x'": 0, "-ERR NOT_AUTHENTICATED 'x'": 0} {
 		list, err := Providers(testContext(t), "s3cret@"+scripted.Start(t, infoWith("")+"> PROVIDERS\n< "+answer))
 		if err != nil || len(list.Providers) != want {
 			t.Errorf("%s: %+v, %v", answer, list, err)
 		}
+	}
+}
+
+func TestTokenFuncWorksWithFakeServer(t *testing.T) {
+	ctx := testContext(t)
+	_, c := fake(t, nil, numberedTokens(nil), WithoutRetry())
+	if err := c.CreateTopic(ctx, "t", TopicConfig{}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.PublishSync(ctx, "t", &Message{}); err != nil {
+		t.Fatal(err)
+	}
+	consumer, err := c.NewConsumer(ctx, []string{"t@earliest"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := consumer.Poll(ctx, 1); err != nil {
+		t.Error(err)
 	}
 }
