@@ -1,11 +1,8 @@
 package platform
 
 import (
-	"os"
 	"os/exec"
 	"syscall"
-
-	"golang.org/x/sys/unix"
 )
 
 // EndWithParent makes the kernel kill the child when the thread that has started it ends, and so when this process
@@ -14,6 +11,3 @@ import (
 func EndWithParent(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 }
-
-// Lock locks a file for this process until it is closed. It does not wait for another process.
-func Lock(f *os.File) error { return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) }

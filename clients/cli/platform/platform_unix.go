@@ -70,3 +70,6 @@ func SyncDir(dir string) error {
 
 // Exec replaces this process by a program. It returns only when that fails.
 func Exec(program string, args []string) error { return unix.Exec(program, args, os.Environ()) }
+
+// Lock locks a file for this process until it is closed. It does not wait for another process.
+func Lock(f *os.File) error { return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) }

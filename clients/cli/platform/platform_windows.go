@@ -76,3 +76,9 @@ func SyncDir(string) error { return nil }
 
 // Exec replaces this process by a program, which Windows cannot do.
 func Exec(string, []string) error { return errors.New("this command works on Linux and macOS only") }
+
+// Lock locks a file for this process until it is closed. It does not wait for another process.
+func Lock(f *os.File) error {
+	afterData := &windows.Overlapped{OffsetHigh: 1 << 30} // Windows refuses other handles access to a locked range
+	return windows.LockFileEx(windows.Handle(f.Fd()), windows.LOCKFILE_EXCLUSIVE_LOCK|windows.LOCKFILE_FAIL_IMMEDIATELY, 0, 1, 0, afterData)
+}

@@ -176,7 +176,7 @@ func (s Store) Add(name string, c Context) error {
 	if err != nil {
 		return err
 	}
-	return s.write(s.file(name), text)
+	return WritePrivate(s.file(name), text)
 }
 
 // Remove deletes a context and reports whether it was selected. It returns ErrUnknown if the context does not exist.
@@ -203,7 +203,7 @@ func (s Store) Select(name string) error {
 	if _, err := s.Get(name); err != nil {
 		return err
 	}
-	return s.write(s.selectedFile(), []byte(name+"\n"))
+	return WritePrivate(s.selectedFile(), []byte(name+"\n"))
 }
 
 // Selected returns the name of the selected context, or "".
@@ -215,8 +215,11 @@ func (s Store) Selected() (string, error) {
 	return strings.TrimSpace(string(text)), err
 }
 
-// write replaces a file as a whole.
-func (s Store) write(path string, text []byte) error {
+// LoginDir returns the directory for the tokens of trunkline login.
+func (s Store) LoginDir() string { return filepath.Join(s.dir, "login") }
+
+// WritePrivate replaces a file as a whole. Only its owner can read the new file.
+func WritePrivate(path string, text []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}

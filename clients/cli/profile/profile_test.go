@@ -111,7 +111,7 @@ func TestOpenFindsAHomeOnEverySystem(t *testing.T) {
 func TestBrokenContextShowsNoSecret(t *testing.T) {
 	s := Store{t.TempDir()}
 	for _, text := range []string{"password: *s3cret", "tls_first: s3cret", "password: [s3cret", "password: @s3cret", "password: !!int s3cret"} {
-		if err := s.write(s.file("x"), []byte("url: h\n"+text)); err != nil {
+		if err := WritePrivate(s.file("x"), []byte("url: h\n"+text)); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := s.Get("x"); err == nil || strings.Contains(err.Error(), "s3cret") {

@@ -34,9 +34,9 @@ func (a *app) clientCommand() *cobra.Command {
 	ls := &cobra.Command{
 		Use: "ls [TEXT] [--sort KEY]", Short: "List the connections of all brokers",
 		Args: shell.ArgCount(0, 1), SuggestFor: []string{"list"}, DisableFlagsInUseLine: true,
-		Long: "List the connections of all brokers, or those whose address, user or name contains TEXT. IN and OUT count bytes\n" +
-			"from and to the client, and PENDING counts bytes queued for the client. You need the describe permission on the\n" +
-			"cluster.",
+		Long: "List the connections of all brokers, or those whose address, user, identity or name contains TEXT. IN and OUT count\n" +
+			"bytes from and to the client, and PENDING counts bytes queued for the client. You need the describe permission on\n" +
+			"the cluster.",
 		Example: "  trunkline client ls\n  trunkline client ls 10.0.3. --sort pending",
 	}
 	ls.Flags().StringVar(&order, "sort", "broker", "order by `KEY`: "+strings.Join(orders, ", "))
@@ -56,7 +56,7 @@ func (a *app) clientCommand() *cobra.Command {
 			return err
 		}
 		all.Connections = slices.DeleteFunc(all.Connections, func(one trunkline.Connection) bool {
-			return !strings.Contains(one.Address+"\n"+one.User+"\n"+one.Name, strings.Join(args, ""))
+			return !strings.Contains(one.Address+"\n"+one.User+"\n"+one.Identity+"\n"+one.Name, strings.Join(args, ""))
 		})
 		value := clientOrders[order]
 		slices.SortStableFunc(all.Connections, func(x, y trunkline.Connection) int { return cmp.Compare(value(&y), value(&x)) })
@@ -76,9 +76,16 @@ func (a *app) printClients(all *trunkline.Connections) error {
 	}
 	size := func(n int64) string { return humanize.IBytes(uint64(n)) }
 	t := a.shell.Table()
-	t.Row("BROKER", "ADDRESS", "USER", "NAME", "LIBRARY", "AGE", "IDLE", "SUBS", "IN", "OUT", "PENDING")
+	hasIdentities := slices.ContainsFunc(all.Connections, func(c trunkline.Connection) bool { return c.Identity != "" })
+	row := func(identity string, cells ...string) {
+		if hasIdentities { // the last column, so that the others keep their positions
+			cells = append(cells, identity)
+		}
+		t.Row(cells...)
+	}
+	row("IDENTITY", "BROKER", "ADDRESS", "USER", "NAME", "LIBRARY", "AGE", "IDLE", "SUBS", "IN", "OUT", "PENDING")
 	for _, c := range all.Connections {
-		t.Row(strconv.Itoa(int(c.Broker)), c.Address, words.Name(c.User), words.Name(c.Name),
+		row(words.Name(c.Identity), strconv.Itoa(int(c.Broker)), c.Address, words.Name(c.User), words.Name(c.Name),
 			words.Name(strings.TrimSpace(c.Protocol+" "+c.Lang+" "+c.Version)),
 			words.Age(max(time.Since(c.Start).Seconds(), c.IdleSeconds)), words.Age(c.IdleSeconds),
 			strconv.Itoa(c.Subscriptions), size(c.BytesIn), size(c.BytesOut), size(c.PendingBytes))

@@ -3,12 +3,12 @@ package program
 import (
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/logincmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
-	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	"github.com/trunkline-mq/trunkline/clients/cli/usercmd"
 )
 
-// accessCommands returns the commands for users and rules, and the help on logins.
+// accessCommands returns the commands for users, rules and logins.
 func (a *app) accessCommands() []*cobra.Command {
 	family := usercmd.Adapt(a.shell)
 	user := shell.Parent("user", "Manage users and their credentials")
@@ -20,5 +20,5 @@ func (a *app) accessCommands() []*cobra.Command {
 		cmd.PersistentFlags().StringVar(&a.shell.Server.Data, "data", "", "connect without credentials to the local server that uses the data directory `DIR`")
 		_ = cmd.MarkPersistentFlagDirname("data") // fails only for a flag that does not exist
 	}
-	return []*cobra.Command{user, acl, {Use: "login", Short: "How commands authenticate and use TLS", Long: target.Help}}
+	return append(logincmd.Commands(a.shell), user, acl)
 }

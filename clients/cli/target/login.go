@@ -15,8 +15,8 @@ import (
 
 // Help is the text of trunkline help login.
 const Help = `Every command takes its credentials from the first of these sources: its flags, the server that -s or --context names,
-the environment, TRUNKLINE_URL, the selected context. No flag takes a secret, because other users of the machine can
-read flags.
+the environment, TRUNKLINE_URL, the selected context, and the login that trunkline login has saved. No flag takes a
+secret, because other users of the machine can read flags.
 
   flag                         environment variable
   --user NAME                  TRUNKLINE_USER            without a password, a terminal asks for it
@@ -28,10 +28,14 @@ read flags.
   --ca-file FILE               TRUNKLINE_CA_FILE         CA certificates to trust instead of the system's
   --tls-first                  TRUNKLINE_TLS_FIRST       for a server that begins with the TLS handshake
 
+A token file is read again for each connection and renewal, except for a pipe or -, which is standard input. Beside a
+token of an identity provider, --user chooses among the users that the token matches.
+
 A URL may contain credentials, percent-encoded: USER:PASSWORD@HOST or TOKEN@HOST. With tls://HOST or one of the last
 four settings, a server without TLS is rejected. trunkline context add stores the URL and these flags under a name.
 
 Examples:
+  trunkline login -s tls://mq.example.com
   trunkline topic ls --user alice
   TRUNKLINE_TOKEN_FILE=token.txt trunkline sub orders -s tls://mq.example.com
   trunkline context add prod tls://mq.example.com --ca-file ca.pem --user alice`
@@ -70,20 +74,31 @@ func (s *source) secrets() (kinds []string) {
 	return kinds
 }
 
+func (s *source) hasSecret() bool { return len(s.secrets()) > 0 || trunkline.RedactURL(s.url) != s.url }
+
 func (s *source) hasPassword() bool { return s.Password != "" || s.PasswordFile != "" }
 
 // combine returns the target that some sources describe. Earlier ones have priority.
 func combine(prompt Prompt, sources ...source) (*Target, error) {
+	t, err := transport(sources)
+	if err != nil {
+		return nil, err
+	}
+	return t, t.addCredentials(prompt, sources)
+}
+
+// transport returns a target with the server and the TLS settings of some sources.
+func transport(sources []source) (*Target, error) {
 	t := new(Target)
-	var tls profile.Login
+	tls := &t.tls
 	for _, s := range sources {
-		t.URL, t.caFile, tls.TLSFirst = cmp.Or(t.URL, s.url), cmp.Or(t.caFile, s.CAFile), tls.TLSFirst || s.TLSFirst
+		t.URL, tls.CAFile, tls.TLSFirst = cmp.Or(t.URL, s.url), cmp.Or(tls.CAFile, s.CAFile), tls.TLSFirst || s.TLSFirst
 		if tls.CertFile == "" { // the key of another certificate would not fit
 			tls.CertFile, tls.KeyFile = s.CertFile, cmp.Or(tls.KeyFile, s.KeyFile)
 		}
 	}
-	if t.caFile != "" {
-		t.Options = append(t.Options, trunkline.WithCAFile(t.caFile))
+	if tls.CAFile != "" {
+		t.Options = append(t.Options, trunkline.WithCAFile(tls.CAFile))
 	}
 	if tls.TLSFirst {
 		t.Options = append(t.Options, trunkline.WithTLSFirst())
@@ -93,15 +108,13 @@ func combine(prompt Prompt, sources ...source) (*Target, error) {
 	} else if tls.KeyFile != "" {
 		return nil, errors.New("a key file is named without its certificate; add --cert-file")
 	}
-	return t, t.addCredentials(prompt, sources)
+	return t, nil
 }
 
 // addCredentials adds the credentials of the first source that has any, and none if an earlier one has a certificate. A
 // user and a password or token may come from different sources, unless these name different users.
 func (t *Target) addCredentials(prompt Prompt, sources []source) error {
-	first := slices.IndexFunc(sources, func(s source) bool {
-		return s.User != "" || len(s.secrets()) > 0 || trunkline.RedactURL(s.url) != s.url
-	})
+	first := slices.IndexFunc(sources, func(s source) bool { return s.User != "" || s.hasSecret() })
 	if first < 0 || slices.ContainsFunc(sources[:first], func(s source) bool { return s.CertFile != "" }) {
 		return nil
 	}
@@ -121,6 +134,7 @@ func (t *Target) addCredentials(prompt Prompt, sources []source) error {
 	if s.User == "" && len(s.secrets()) == 0 { // the client reads it from the URL
 		return nil
 	}
+	t.hasProviderToken = s.hasProviderToken()
 	option, err := s.credentials(prompt)
 	t.Options = append(t.Options, option, trunkline.WithTokenUser(s.User))
 	return err
@@ -165,10 +179,8 @@ func (f *Flags) ToSave(url string, in io.Reader, prompt Prompt) (l profile.Login
 	case l.User != "" && len((&source{Login: l}).secrets()) == 0:
 		l.Password, _, err = prompt("Password to store for " + l.User + ", or none to be asked each time: ")
 	}
-	for _, file := range fileFlags(&l) {
-		if *file.value != "" && err == nil {
-			*file.value, err = filepath.Abs(*file.value)
-		}
+	if err == nil {
+		err = makeAbsolute(&l)
 	}
 	if err != nil {
 		return l, err
@@ -179,4 +191,13 @@ func (f *Flags) ToSave(url string, in io.Reader, prompt Prompt) (l profile.Login
 		_, err = t.Addresses()
 	}
 	return l, err
+}
+
+func makeAbsolute(l *profile.Login) (err error) {
+	for _, file := range fileFlags(l) {
+		if *file.value != "" && err == nil {
+			*file.value, err = filepath.Abs(*file.value)
+		}
+	}
+	return err
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/savedlogin"
 	"github.com/trunkline-mq/trunkline/clients/cli/profile"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
@@ -78,8 +79,11 @@ type Target struct {
 	URL     string // may have a secret; empty: the client's default
 	Options []trunkline.Option
 
-	origin string // where the credentials come from, for messages; empty without any
-	caFile string
+	origin string           // where the credentials come from, for messages; empty without any
+	tls    profile.Login    // only the TLS settings
+	saved  *savedlogin.File // nil unless the credentials come from trunkline login
+
+	hasProviderToken bool
 }
 
 // Prompt asks for a password on the terminal. ok is false if there is none.
@@ -93,6 +97,17 @@ func (f *Flags) Resolve(env func(string) string, prompt Prompt) (*Target, error)
 	case f.Data != "":
 		url, err := LocalURL(f.Data)
 		return &Target{URL: url}, err
+	}
+	sources, err := f.sources(env)
+	if err != nil {
+		return nil, err
+	}
+	return combineWithSaved(env, prompt, sources...)
+}
+
+// sources returns the sources of a command's server and login, in the order of their priority.
+func (f *Flags) sources(env func(string) string) ([]source, error) {
+	switch {
 	case f.Server != "" && f.Context != "":
 		return nil, errors.New("-s and --context both name a server; leave one of them out")
 	case strings.Contains(f.Server, "=") && !strings.Contains(f.Server, "@"):
@@ -105,21 +120,21 @@ func (f *Flags) Resolve(env func(string) string, prompt Prompt) (*Target, error)
 	}
 	switch {
 	case f.Server != "":
-		return combine(prompt, flags, source{name: "the URL", url: f.Server}, variables)
+		return []source{flags, {name: "the URL", url: f.Server}, variables}, nil
 	case f.Context != "":
 		saved, err := savedContext(env, f.Context)
 		if err != nil {
 			return nil, err
 		}
-		return combine(prompt, flags, saved, variables)
+		return []source{flags, saved, variables}, nil
 	case env("TRUNKLINE_URL") != "":
-		return combine(prompt, flags, variables, source{name: "TRUNKLINE_URL", url: env("TRUNKLINE_URL")})
+		return []source{flags, variables, {name: "TRUNKLINE_URL", url: env("TRUNKLINE_URL")}}, nil
 	}
 	saved, err := savedContext(env, env("TRUNKLINE_CONTEXT"))
 	if err != nil {
 		return nil, err
 	}
-	return combine(prompt, flags, variables, saved)
+	return []source{flags, variables, saved}, nil
 }
 
 // SavedRegistry returns the schema registry of the context that Resolve uses. It is empty if a URL names the server.
@@ -139,13 +154,13 @@ func (f *Flags) Second(url, context string, env func(string) string, prompt Prom
 		if err != nil {
 			return nil, err
 		}
-		return combine(prompt, saved)
+		return combineWithSaved(env, prompt, saved)
 	}
 	variables, err := environment(env)
 	if err != nil {
 		return nil, err
 	}
-	return combine(prompt, source{name: "the URL", url: url}, source{name: "the command line", Login: f.Login}, variables)
+	return combineWithSaved(env, prompt, source{name: "the URL", url: url}, source{name: "the command line", Login: f.Login}, variables)
 }
 
 // savedContext returns a context, or without a name the selected one, which may be empty.

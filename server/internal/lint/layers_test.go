@@ -179,12 +179,15 @@ var layers = map[string][]string{
 	"clients/cli/platform":        {},
 	"clients/cli/plugincmd":       {"protocol", "clients/go", "clients/cli/platform", "clients/cli/skeleton", "clients/cli/internal/shell"},
 	"clients/cli/profile":         {"clients/go"},
-	"clients/cli/target":          {"clients/go", "clients/cli/profile"},
+	"clients/cli/target":          {"protocol", "clients/go", "clients/cli/profile", "clients/cli/internal/savedlogin"},
 	"clients/cli/usercmd":         {"protocol", "clients/go", "clients/cli/target", "clients/cli/internal/shell"},
 	"clients/cli/skeleton":        {"plugins/sdk/examples"},
 	"clients/cli/together":        {"clients/go"},
 	"clients/cli/failover":        {"clients/go", "clients/cli/internal/lookup"},
 	"clients/cli/topiccopy":       {"protocol", "clients/go", "clients/cli/internal/lookup"},
+
+	"clients/cli/internal/savedlogin": {"protocol", "clients/cli/platform", "clients/cli/profile"},
+	"clients/cli/internal/logincmd":   {"clients/go", "clients/cli/internal/savedlogin", "clients/cli/internal/shell", "clients/cli/target"},
 
 	"clients/cli/internal/lookup": {"protocol", "clients/go"},
 	"clients/cli/internal/shell": {

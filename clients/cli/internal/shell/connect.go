@@ -55,6 +55,7 @@ func (sh *Shell) Resolve(ctx context.Context) (err error) {
 		return AsUsage(err)
 	}
 	sh.Begin()
+	sh.Target.Refresh(ctx)
 	return nil
 }
 

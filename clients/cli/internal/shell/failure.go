@@ -31,6 +31,14 @@ type connectError struct{ err error }
 func (e *connectError) Error() string { return e.err.Error() }
 func (e *connectError) Unwrap() error { return e.err }
 
+// AsUnconnected marks the error of a connection that Dial has not made.
+func AsUnconnected(err error) error {
+	if errors.Is(err, trunkline.ErrInvalid) {
+		return AsUsage(err)
+	}
+	return &connectError{fmt.Errorf("%w%s", err, SilentAdvice(err))}
+}
+
 // outputError means that standard output cannot be written.
 type outputError struct{ err error }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
@@ -53,6 +54,23 @@ func (sh *Shell) Confirm(ctx context.Context, yes bool, question string) error {
 		return errors.New("not confirmed; nothing was changed")
 	}
 	return nil
+}
+
+// Choose asks on a terminal for the value of a flag that was not given. Without a terminal, its error lists the choices.
+func (sh *Shell) Choose(ctx context.Context, flag string, choices []string) (string, error) {
+	list := strings.Join(choices, ", ")
+	in := bufio.NewReader(Interruptible(ctx, sh.Stdin))
+	for sh.IsTerminal(sh.Stdin) && sh.IsTerminal(sh.Stderr) {
+		fmt.Fprintf(sh.Stderr, "Choose a %s (%s): ", flag, list)
+		answer, err := in.ReadString('\n')
+		if err != nil {
+			return "", fmt.Errorf("read the answer: %w", err)
+		}
+		if choice := strings.TrimSpace(answer); slices.Contains(choices, choice) {
+			return choice, nil
+		}
+	}
+	return "", Usage("choose a %s with --%[1]s: %s", flag, list)
 }
 
 // Interruptible makes reads of a file end with ctx. Other readers are left as they are.

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/plugins/auth/oidc/oidctest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -91,6 +92,10 @@ func jsonCases() []jsonCase {
 		{"user passwd", `user passwd root --data "$SECURED_DATA" <<< s3cret`},
 		{"user whoami", `user whoami -s "root:s3cret@$SECURED"`},
 		{"user ls", `user ls --data "$SECURED_DATA"`},
+		{"login", `user alter root --identity corp:sub=alice --data "$SECURED_DATA" > /dev/null; trunkline login -s "$SECURED"`},
+		{"user info", `user info -s "$SECURED"`},
+		{"user test-token", `user test-token - -s "$SECURED" --json <<< wrong; trunkline user test-token - -s "$SECURED" <<< "$ALICE"`},
+		{"logout", `logout -s "$SECURED"`},
 		{"acl add", `user add al --data "$SECURED_DATA" <<< s3cret > /dev/null; trunkline acl add al produce topic:t --data "$SECURED_DATA"`},
 		{"acl ls", `acl ls --data "$SECURED_DATA"`},
 		{"acl test", `acl test al produce topic:t --data "$SECURED_DATA" --json; trunkline acl test al consume topic:t --data "$SECURED_DATA"`},
@@ -170,7 +175,9 @@ func TestJSONKeepsItsKeys(t *testing.T) {
 	console.Set("TIERED", harness.StartIn(t, []string{"TRUNKLINE_TIER_URL=file://" + t.TempDir()}).Client)
 	_, mirroring := startMirror(t)
 	console.Set("MIRRORING", mirroring.Client)
-	secured := harness.Start(t)
+	provider := oidctest.Start(t)
+	useProvider(t, console, provider)
+	secured := harness.StartIn(t, providerEnv(provider))
 	console.Set("SECURED", secured.Client)
 	console.Set("SECURED_DATA", secured.Data)
 	s.Dial().Ask("JOIN joined t member=one") // a group with a member

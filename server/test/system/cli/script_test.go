@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/plugins/auth/oidc/oidctest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -41,10 +42,18 @@ func play(t *testing.T, file string) {
 	if filepath.Base(file) == "tier.txt" {
 		env = append(env, "TRUNKLINE_TIER_URL=file://"+t.TempDir())
 	}
+	var provider *oidctest.Provider
+	if filepath.Base(file) == "signon.txt" {
+		provider = oidctest.Start(t)
+		env = providerEnv(provider)
+	}
 	s := harness.StartIn(t, env)
 	console, here := harness.NewConsole(t, s.Client), s.Ports()
 	console.Set("DATA", s.Data)
 	console.Set("DENYING", denying(t))
+	if provider != nil {
+		useProvider(t, console, provider)
+	}
 	var out strings.Builder
 	for _, step := range harness.Steps(t, string(text)) {
 		if step.Code == "" {
