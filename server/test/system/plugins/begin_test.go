@@ -49,6 +49,9 @@ func TestANewPluginPassesItsSuite(t *testing.T) {
 			for _, m := range fence.FindAllStringSubmatch(string(text), -1) {
 				commands += a.follow(m[3])
 			}
+			if kind == "auth" {
+				checkAuthSkeleton(t, filepath.Join(a.dir, "trunkline-plugin-auth-mine"))
+			}
 			if commands < 5 {
 				t.Errorf("the README has only %d commands", commands)
 			}
