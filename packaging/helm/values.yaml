@@ -33,6 +33,16 @@ admin:
 # If empty, the chart generates the Secret. Set it if you deploy the output of "helm template", as Argo CD does.
 existingSecret: ""
 
+# Logins with tokens; see docs/guides/sso.md. List your company's providers in config.auth.oidc, and set
+# config.auth.console_url to the address of the console.
+sso:
+  secretName: "" # a Secret with the files of those providers, such as client_secret_file; mounted at /etc/trunkline/sso
+  kubernetes:
+    enabled: false # adds the provider k8s, which accepts the service account tokens of this cluster
+    # As shown by "kubectl get --raw /.well-known/openid-configuration". Managed clusters have their own URLs.
+    issuer: "" # empty: https://kubernetes.default.svc.CLUSTERDOMAIN
+    audience: trunkline
+
 tls:
   secretName: "" # a Secret with tls.crt, tls.key and ca.crt; empty: no TLS
 

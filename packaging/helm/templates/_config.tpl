@@ -24,8 +24,14 @@ tls:
   cert_file: /etc/trunkline/tls/tls.crt
   key_file: /etc/trunkline/tls/tls.key
 {{- end }}
-{{- if .Values.admin.enabled }}
+{{- $provider := include "trunkline.kubernetesProvider" . | fromYaml }}
+{{- if or .Values.admin.enabled $provider }}
 auth:
+{{- end }}
+{{- if $provider }}
+  oidc: {{ append (dig "auth" "oidc" nil .Values.config | default list) $provider | toJson }}
+{{- end }}
+{{- if .Values.admin.enabled }}
   admin: {{ quote .Values.admin.name }}
   admin_password_file: /etc/trunkline/secret/admin-password
 {{- end }}
@@ -52,6 +58,22 @@ zookeeper:
     {{- range include "trunkline.ensembleHosts" . | fromJsonArray }}
     - {{ . }}:2181
     {{- end }}
+{{- end }}
+{{- end }}
+
+{{/*
+The provider of service account tokens, or nothing. With jwks_url and without browser, a broker never contacts the
+issuer, which may be outside the cluster and must not receive the pod's token.
+*/}}
+{{- define "trunkline.kubernetesProvider" -}}
+{{- if ((.Values.sso).kubernetes).enabled -}}
+name: k8s
+issuer: {{ .Values.sso.kubernetes.issuer | default (print "https://kubernetes.default.svc." .Values.clusterDomain) | quote }}
+audience: {{ .Values.sso.kubernetes.audience | default "trunkline" | quote }}
+jwks_url: https://kubernetes.default.svc/openid/v1/jwks
+browser: false
+ca_file: /etc/trunkline/kubernetes/ca.crt
+token_file: /etc/trunkline/kubernetes/token
 {{- end }}
 {{- end }}
 
@@ -85,6 +107,9 @@ store-login: {{ quote . }}
 {{- end }}
 {{- with or .Values.zookeeper.tlsSecret .Values.etcd.tlsSecret }}
 store-tls: {{ quote . }}
+{{- end }}
+{{- with (.Values.sso).secretName }}
+sso: {{ quote . }}
 {{- end }}
 {{- with .Values.tier.credentialsSecret }}
 tier-login: {{ quote . }}

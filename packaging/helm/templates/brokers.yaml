@@ -1,5 +1,6 @@
 {{- $host := printf "$(POD_NAME).%s" (include "trunkline.brokerDomain" .) -}}
 {{- $secrets := include "trunkline.mountedSecrets" . | fromYaml -}}
+{{- $provider := include "trunkline.kubernetesProvider" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -98,6 +99,9 @@ spec:
             {{- range $folder, $_ := $secrets }}
             - {name: {{ $folder }}, mountPath: /etc/trunkline/{{ $folder }}, readOnly: true}
             {{- end }}
+            {{- if $provider }}
+            - {name: kubernetes, mountPath: /etc/trunkline/kubernetes, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -107,6 +111,13 @@ spec:
         {{- range $folder, $secret := $secrets }}
         - name: {{ $folder }}
           secret: {secretName: {{ quote $secret }}, defaultMode: 288} # 0440
+        {{- end }}
+        {{- if $provider }}
+        - name: kubernetes
+          projected:
+            sources:
+              - serviceAccountToken: {path: token, expirationSeconds: 3600}
+              - configMap: {name: kube-root-ca.crt}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

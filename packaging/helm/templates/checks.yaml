@@ -54,6 +54,22 @@
 {{- end }}
 {{- end }}
 
+{{- $provider := include "trunkline.kubernetesProvider" . | fromYaml }}
+{{- if and $provider (dig "auth" "plugin" "" .Values.config) }}
+{{- fail "a broker has one auth plugin; set sso.kubernetes.enabled or config.auth.plugin, not both" }}
+{{- end }}
+{{- if and $provider (eq $provider.audience $provider.issuer) }}
+{{- fail "sso.kubernetes.audience must differ from the issuer, or clients would send tokens that also open the Kubernetes API" }}
+{{- end }}
+{{- range dig "auth" "oidc" list .Values.config }}
+{{- if and $provider (or (eq .name $provider.name) (eq .issuer $provider.issuer)) }}
+{{- fail "sso.kubernetes.enabled adds the provider k8s; remove the provider with its name or issuer from config.auth.oidc" }}
+{{- end }}
+{{- if .client_secret }}
+{{- fail "config is not secret; set sso.secretName and client_secret_file instead of client_secret" }}
+{{- end }}
+{{- end }}
+
 {{- if and .Values.external.enabled (not .Values.external.domain) }}
 {{- fail "external.enabled needs external.domain, below which each broker has its name" }}
 {{- end }}

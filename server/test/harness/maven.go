@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"testing"
 	"time"
 )
 
@@ -17,7 +16,7 @@ const downloadPatience = 4 * time.Minute
 
 // FetchArtifacts returns a cache directory with the dependencies of a Maven project. The directory is filled under
 // another name, so that it is complete if it exists.
-func FetchArtifacts(t testing.TB, name string, project []byte) (string, error) {
+func FetchArtifacts(ctx context.Context, name string, project []byte) (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		cache = os.TempDir()
@@ -43,7 +42,7 @@ func FetchArtifacts(t testing.TB, name string, project []byte) (string, error) {
 	if err := os.WriteFile(pom, project, 0o644); err != nil {
 		return "", err
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), downloadPatience)
+	ctx, cancel := context.WithTimeout(ctx, downloadPatience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, maven, "-q", "-B", "-f", pom, "dependency:copy-dependencies", "-DoutputDirectory="+filepath.Join(fresh, "jars"))
 	if out, err := cmd.CombinedOutput(); err != nil {

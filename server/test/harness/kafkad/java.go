@@ -46,11 +46,16 @@ var toolOptions = []string{"-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLeve
 var serverOptions = []string{"-server", "-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35",
 	"-XX:+ExplicitGCInvokesConcurrent"}
 
+// FetchJars returns the cache directory with Kafka's jars.
+func FetchJars(ctx context.Context) (string, error) {
+	return harness.FetchArtifacts(ctx, "kafka-"+Version, project)
+}
+
 // Find finds Java and Kafka's jars, and gets these where they are not in the cache.
 func Find(t testing.TB) *Java {
 	t.Helper()
 	program := testenv.Program(t, "java")
-	jars, err := harness.FetchArtifacts(t, "kafka-"+Version, project)
+	jars, err := FetchJars(t.Context())
 	if err != nil {
 		harness.Missing(t, "Kafka %s is not there: %v", Version, err)
 	}

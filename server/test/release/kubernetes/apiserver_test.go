@@ -18,35 +18,41 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 )
 
-const token = "test-token"
+const (
+	token         = "test-token"
+	apiServerName = "kubernetes.default.svc"
+	issuerName    = "oidc.example.com" // outside the cluster, as at the managed services
+	issuer        = "https://" + issuerName + "/id/1"
+)
 
 // apiServer is a kube-apiserver without controllers and nodes.
 type apiServer struct {
 	url        string
 	client     http.Client
+	ca         *testcert.CA
 	kubeconfig string // path
 }
 
-func startAPIServer(t *testing.T) *apiServer {
+func startAPIServer(t *testing.T, address string) *apiServer {
 	program := testenv.Program(t, "kube-apiserver")
 	testenv.Program(t, "helm")
 	dir := t.TempDir()
 	ca := testcert.NewCA(t)
-	cert := ca.Server(t)
-	address := harness.FreeAddress(t)
 	host, port, _ := strings.Cut(address, ":")
-	s := &apiServer{url: "https://" + address}
+	cert := ca.Issue(t, testcert.Options{Hosts: []string{"127.0.0.1", host, apiServerName}})
+	s := &apiServer{url: "https://" + address, ca: ca}
 	s.client = http.Client{Transport: &http.Transport{TLSClientConfig: ca.Config()}, Timeout: harness.Patience}
 	s.kubeconfig = writeFile(t, dir+"/kubeconfig", fmt.Sprintf(`{apiVersion: v1, kind: Config, current-context: test,
   contexts: [{name: test, context: {cluster: test, user: test}}], users: [{name: test, user: {token: %s}}],
   clusters: [{name: test, cluster: {server: %q, certificate-authority: %q}}]}`, token, s.url, ca.File), 0o600)
 	start(t, "kube-apiserver", exec.Command(program,
 		"--feature-gates=PodTopologyLabelsAdmission=true", // the default from Kubernetes 1.35 on
+		"--authorization-mode=RBAC",
 		"--etcd-servers=http://"+etcdtest.Start(t).Address,
 		"--bind-address="+host, "--secure-port="+port, "--advertise-address="+host, "--endpoint-reconciler-type=none",
 		"--tls-cert-file="+cert.CertFile, "--tls-private-key-file="+cert.KeyFile,
 		"--token-auth-file="+writeFile(t, dir+"/tokens", token+",test,1,system:masters\n", 0o600),
-		"--service-account-issuer="+s.url, "--service-account-key-file="+cert.CertFile, "--service-account-signing-key-file="+cert.KeyFile,
+		"--service-account-issuer="+issuer, "--service-account-key-file="+cert.CertFile, "--service-account-signing-key-file="+cert.KeyFile,
 	))
 	await(t, "kube-apiserver is ready", func() bool {
 		_, err := s.request(http.MethodGet, "/readyz", "")
@@ -119,7 +125,7 @@ func (s *apiServer) secretsAndPod(t *testing.T) (secrets, pod string) {
 }
 
 func TestChartWorksWithAPIServer(t *testing.T) {
-	s := startAPIServer(t)
+	s := startAPIServer(t, harness.FreeAddress(t))
 	s.defineMonitoring(t)
 	t.Run("accepts all variants as restricted pods", s.testVariants)
 	t.Run("upgrades keep the secrets", s.testUpgrades)

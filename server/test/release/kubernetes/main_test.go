@@ -3,6 +3,7 @@
 package kubernetes
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/kafkad"
 )
 
 const (
@@ -25,6 +27,7 @@ func TestMain(m *testing.M) {
 	if os.Geteuid() != 0 || os.Getenv(isolated) != "" {
 		os.Exit(harness.Main(m))
 	}
+	_, _ = kafkad.FetchJars(context.Background()) // while there is a network; the test that needs them reports an error
 	const script = `exec unshare --net --pid --mount-proc --kill-child sh -ec 'ip link set lo up; "$@"' sh "$@"`
 	args := append([]string{"sh", "-c", script, "sh"}, os.Args...)
 	fmt.Fprintln(os.Stderr, syscall.Exec("/bin/sh", args, append(os.Environ(), isolated+"=1")))

@@ -50,6 +50,17 @@ type volume struct {
 		SecretName  string
 		DefaultMode os.FileMode
 	}
+	Projected struct{ Sources []projection }
+}
+
+type projection struct {
+	ConfigMap           struct{ Name string }
+	ServiceAccountToken tokenProjection
+}
+
+type tokenProjection struct {
+	Path, Audience    string
+	ExpirationSeconds int
 }
 
 type container struct {
@@ -115,4 +126,10 @@ func (m manifest) addCertificate(t *testing.T, secret string) *testcert.CA {
 		"ca.crt": readFile(t, ca.File), "tls.crt": readFile(t, cert.CertFile), "tls.key": readFile(t, cert.KeyFile),
 	}}
 	return ca
+}
+
+// addServiceAccount adds the files that Kubernetes supplies to projected volumes.
+func (m manifest) addServiceAccount(t *testing.T, ca *testcert.CA, token string) {
+	m["ConfigMap/kube-root-ca.crt"] = object{Data: map[string]string{"ca.crt": readFile(t, ca.File)}}
+	m["ServiceAccount/default"] = object{Data: map[string]string{"token": token}}
 }

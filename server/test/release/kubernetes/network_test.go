@@ -25,7 +25,8 @@ type network struct {
 	t    *testing.T
 	last netip.Addr // of the newest pod
 
-	names sync.Map // netip.Addr by host
+	names   sync.Map // netip.Addr by host
+	queried sync.Map // has each host that a client has looked up
 }
 
 func newNetwork(t *testing.T) *network {
@@ -86,6 +87,7 @@ func (n *network) answer(query dnsmessage.Message) *dnsmessage.Message {
 		Questions: query.Questions,
 	}
 	question := query.Questions[0]
+	n.queried.Store(question.Name.String(), true)
 	address, known := n.names.Load(question.Name.String())
 	switch {
 	case !known:

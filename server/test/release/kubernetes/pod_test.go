@@ -84,6 +84,13 @@ func (p *pod) addVolume(m manifest, name, path string) {
 		p.project(path, m["ConfigMap/"+v.ConfigMap.Name].Data, 0o644)
 	case v.Secret.SecretName != "":
 		p.project(path, m["Secret/"+v.Secret.SecretName].Data, v.Secret.DefaultMode)
+	case v.Projected.Sources != nil:
+		for _, source := range v.Projected.Sources {
+			p.project(path, m["ConfigMap/"+source.ConfigMap.Name].Data, 0o644)
+			if file := source.ServiceAccountToken.Path; file != "" {
+				p.project(path, map[string]string{file: m["ServiceAccount/default"].Data["token"]}, 0o640)
+			}
+		}
 	default:
 		must(p.t, os.MkdirAll(p.disk(name)+"/lost+found", 0o700))
 		p.mount("--bind", p.disk(name), path)

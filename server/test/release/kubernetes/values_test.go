@@ -26,6 +26,10 @@ var variants = map[string][]string{
 		"--set", "config.tier.url=s3://logs/shop,config.tier.endpoint=https://127.0.0.1:9000",
 		"--set", "tier.credentialsSecret=login,tier.tlsSecret=certificate,config.topics.defaults.tier=true",
 	},
+	"sso": {
+		"--set", "sso.kubernetes.enabled=true,sso.secretName=login,admin.enabled=false,config.auth.console_url=https://mq.example.com",
+		"--set-json", `config.auth.oidc=[{"name":"corp","issuer":"https://127.0.0.1","audience":"mq","client_secret_file":"/etc/trunkline/sso/password"}]`,
+	},
 	"everything": {"--values", "testdata/everything.yaml",
 		"--set-file", "monitoring.rules=" + repository + "/conf/prometheus-alerts.yaml",
 		"--set-file", "monitoring.dashboard=" + repository + "/conf/grafana-dashboard.json",
@@ -36,7 +40,7 @@ func TestServerAcceptsTheRenderedConfiguration(t *testing.T) {
 	n := newNetwork(t)
 	for name, flags := range variants {
 		m := render(t, flags...)
-		m.addCertificate(t, "certificate")
+		m.addServiceAccount(t, m.addCertificate(t, "certificate"), "token")
 		m["Secret/login"] = object{Data: map[string]string{
 			"digest": "shop:secret", "password": "secret", "admin-password": "correct horse", "cluster-secret": "0123456789abcdef",
 			"access-key": "shop", "secret-key": "secret",
@@ -78,6 +82,13 @@ func TestChartRefusesWrongValues(t *testing.T) {
 		"config.cluster.voters={a:1}":       "set voters instead",
 		"admin.password=a,existingSecret=b": "has no effect",
 		"zoneAsRack=true,config.rack=a":     "not both",
+
+		"sso.kubernetes.issuer=http://a":                           "issuer",
+		"config.auth.oidc[0].client_secret=a":                      "set sso.secretName",
+		"sso.kubernetes.enabled=true,config.auth.plugin=a":         "one auth plugin",
+		"sso.kubernetes.enabled=true,config.auth.oidc[0].name=k8s": "adds the provider k8s",
+
+		"sso.kubernetes.enabled=true,sso.kubernetes.audience=https://kubernetes.default.svc.cluster.local": "must differ",
 	} {
 		out, err := helmTemplate(t, "--set", values).CombinedOutput()
 		if err == nil || !strings.Contains(string(out), want) {
@@ -99,6 +110,15 @@ func TestKafkaOptionsJoinThoseOfTheChart(t *testing.T) {
 	got := render(t, "--set", "config.kafka.follower_fetch=true")["ConfigMap/trunkline"].Data["trunkline.yaml"]
 	if !strings.Contains(got, "kafka:\n  follower_fetch: true\n  listen:\n") {
 		t.Error(got)
+	}
+}
+
+func TestProvidersJoinThatOfTheChart(t *testing.T) {
+	got := render(t, variants["sso"]...)["ConfigMap/trunkline"].Data["trunkline.yaml"]
+	for _, want := range []string{"name: corp", "name: k8s", "issuer: https://kubernetes.default.svc.cluster.local", "console_url:"} {
+		if strings.Count(got, want) != 1 {
+			t.Errorf("want %q once in\n%s", want, got)
+		}
 	}
 }
 

@@ -31,7 +31,7 @@ type keycloak struct{ url, home string }
 
 func startKeycloak(t *testing.T) keycloak {
 	testenv.Program(t, "java")
-	cache, err := harness.FetchArtifacts(t, "keycloak", project)
+	cache, err := harness.FetchArtifacts(t.Context(), "keycloak", project)
 	if err != nil {
 		harness.Missing(t, "download Keycloak: %v", err)
 	}
