@@ -222,6 +222,7 @@ var rows = []row{
 	{"/debug/pprof/trace?seconds=0.01", admin, " trace"}, {"/debug/pprof/cmdline", admin, "no such profile"},
 
 	// The console. A form that changes nothing yet needs only the permission to see its topic.
+	{"/login/start", nothing, "cannot use that"}, {"/login/callback", nothing, "did not begin"},
 	{"/login", nothing, "Password"}, {"POST /login", nothing, "is wrong"}, {"POST /logout", nothing, "Password"}, {"/static/console.js", nothing, "200"},
 	{"/", "describe topic:orders", shown + `href="/topics/`}, {"/", "describe group:clerks", shown + `href="/groups/`},
 	{"/findings", login, "Health checks"}, {"/findings", seesCluster, shown + "not needed now"},
