@@ -70,6 +70,10 @@ type Subscription struct {
 // Subscribe checks a request and returns a subscription that has no effect yet. r must not change afterwards.
 func (c *Client) Subscribe(r *request.Sub, o SubscribeOptions, to Subscriber) (*Subscription, *errcode.Error) {
 	name := string(r.From.Topic)
+	if name == "$SYS.REQ.USER.AUTH" { // its operator would take the server for protected
+		return nil, errcode.New(errcode.NotSupported, "the auth callout is not supported, so this service would never be asked",
+			"use auth.oidc or an auth plugin; see docs/reference/sso.md")
+	}
 	s := &Subscription{
 		client: c, to: to, ask: r, name: name, dialect: c.dialect, stop: make(chan struct{}), draining: make(chan struct{}), feeds: make(map[string]*feed),
 		access: c.svc.changes.count.Load(), relayed: o.RecordsOnly,

@@ -55,7 +55,7 @@ func (c *conn) deliverSome(f *command.Framer, cur *handle.Cursor, count int) (in
 	var r record.Record
 	for n := range count {
 		if !c.waitFeedRoom(c.stop, cur, &r) {
-			return n, errcode.New(errcode.ShuttingDown, "the connection is closing", "connect again")
+			return n, c.errClosing()
 		}
 		off, ok, err := cur.Record(c.ctx, end, &r)
 		if err != nil {
@@ -79,4 +79,12 @@ func (c *conn) waitFeedRoom(stop <-chan struct{}, cur *handle.Cursor, r *record.
 	cur.Release()
 	*r = record.Record{}
 	return c.box.WaitFeedRoom(stop)
+}
+
+func (c *conn) errClosing() *errcode.Error {
+	what := "the connection is closing"
+	if ended := c.login.ended.Load(); ended != nil {
+		what += ", because " + ended.What
+	}
+	return errcode.New(errcode.ShuttingDown, what, "connect again")
 }

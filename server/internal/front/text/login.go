@@ -1,6 +1,7 @@
 package text
 
 import (
+	"context"
 	"crypto/rand"
 	"crypto/tls"
 	"errors"
@@ -142,10 +143,7 @@ func (c *conn) proof(cmd *line.Command) (p access.Proof) {
 }
 
 func (c *conn) enter(as gate.Login) error {
-	s, err := c.srv.gate.Open(as, c.fromBroker, func(why *errcode.Error) {
-		c.login.ended.Store(why)
-		c.stopReading()
-	})
+	s, err := c.srv.gate.Open(as, c.fromBroker, c.endLogin)
 	if err != nil {
 		c.srv.gate.Refused(as.Actor(c.client.Address()), err)
 		return err
@@ -154,6 +152,25 @@ func (c *conn) enter(as gate.Login) error {
 	c.login.session.Store(s)
 	return nil
 }
+
+// expiryGrace is the time for the commands that were read before an expiry, which is routine for NATS libraries.
+const expiryGrace = time.Second
+
+// endLogin ends the connection, because its login is no longer valid.
+func (c *conn) endLogin(why *errcode.Error) {
+	c.login.ended.Store(why)
+	if !errors.Is(why, errcode.ErrExpired) {
+		c.stopReading()
+		return
+	}
+	_ = c.nc.SetReadDeadline(time.Now())
+	grace := time.AfterFunc(expiryGrace, c.stopReading)
+	context.AfterFunc(c.ctx, func() { grace.Stop() })
+}
+
+// isLoggedOut reports whether the end of the login has stopped the work. A command may then have no answer, and the client
+// would take that of a later one for it.
+func (c *conn) isLoggedOut() bool { return c.login.ended.Load() != nil && isClosed(c.stop) }
 
 // renewLogin checks the credentials of a further CONNECT or AUTH. The connection stays open after an error.
 func (c *conn) renewLogin(cmd *line.Command) *errcode.Error {

@@ -84,7 +84,7 @@ func (c *conn) handleAll(cmd *line.Command) error {
 	for {
 		c.flush()
 		c.live.pace(c.stop)
-		if !c.box.WaitRoom(c.stop) {
+		if !c.box.WaitRoom(c.stop) || c.isLoggedOut() {
 			c.finishTransaction(cmd)
 			return nil
 		}

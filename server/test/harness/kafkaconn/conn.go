@@ -103,6 +103,16 @@ func (c *Conn) LogIn(user, secret string) int16 {
 	return c.Ask(&kmsg.SASLAuthenticateRequest{Version: 2, SASLAuthBytes: []byte("\x00" + user + "\x00" + secret)}).(*kmsg.SASLAuthenticateResponse).ErrorCode
 }
 
+// Bearer returns the message of SASL OAUTHBEARER.
+func Bearer(token string) string { return "n,,\x01auth=Bearer " + token + "\x01\x01" }
+
+// LogInWithToken logs in, or reauthenticates, with SASL OAUTHBEARER.
+func (c *Conn) LogInWithToken(token string) *kmsg.SASLAuthenticateResponse {
+	c.t.Helper()
+	c.Ask(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "OAUTHBEARER"})
+	return c.Ask(&kmsg.SASLAuthenticateRequest{Version: 2, SASLAuthBytes: []byte(Bearer(token))}).(*kmsg.SASLAuthenticateResponse)
+}
+
 // Batch returns a batch with a record for each value, which is also its key.
 func Batch(values ...string) record.Batch {
 	var b record.Builder
