@@ -102,6 +102,20 @@ func (l securedLoad) run(batches bool, records int) (float64, error) {
 	return publishAsync(l.server.Client, topic, records, l.library...)
 }
 
+// runInTurn returns the rate of each load. Each round begins with another one.
+func runInTurn(b *testing.B, loads []securedLoad, round int, batches bool) []float64 {
+	got := make([]float64, len(loads))
+	for i := range loads {
+		at := (round + i) % len(loads)
+		rate, err := loads[at].run(batches, 50_000)
+		if err != nil {
+			b.Fatal(err)
+		}
+		got[at] = rate
+	}
+	return got
+}
+
 // securedRounds is high, because the goal is a difference of 3 %.
 const securedRounds = 41
 
@@ -115,16 +129,7 @@ func BenchmarkSecured(b *testing.B) {
 		ours := slices.Concat(pidsOf(open.server), pidsOf(checked.server)[1:], pidsOf(encrypted.server)[1:])
 		for name, batches := range map[string]bool{"batches": true, "async": false} {
 			var rates, permissions, tls []float64
-			inPairs(b, securedRounds, ours, func(round int) (got [3]float64) {
-				for i := range loads {
-					var err error
-					at := (round + i) % len(loads)
-					if got[at], err = loads[at].run(batches, 50_000); err != nil {
-						b.Fatal(err)
-					}
-				}
-				return got
-			}, func(got [3]float64) {
+			inPairs(b, securedRounds, ours, func(round int) []float64 { return runInTurn(b, loads, round, batches) }, func(got []float64) {
 				rates, permissions, tls = append(rates, got[0]), append(permissions, got[1]/got[0]), append(tls, got[2]/got[0])
 			})
 			b.Logf("%s: open %s thousand records/s; ratio with permissions %s, with TLS too %s", name, spread(rates), spread(permissions), spread(tls))
@@ -172,14 +177,19 @@ func besiege(t testing.TB, s *harness.Server, halfOpen int) (stop func() int) {
 
 // logInAtOnce returns the seconds after which some clients have logged in with a password.
 func logInAtOnce(s *harness.Server, clients int) (float64, error) {
-	all, start := make(crowd, clients), time.Now()
+	return logInEach(s, slices.Repeat([]string{shopLogin}, clients))
+}
+
+// logInEach works like logInAtOnce, with one client for each CONNECT.
+func logInEach(s *harness.Server, connects []string) (float64, error) {
+	all, start := make(crowd, len(connects)), time.Now()
 	var logins errgroup.Group
 	for i := range all {
 		logins.Go(func() (err error) {
 			if all[i], err = net.Dial("tcp", s.Client); err != nil {
 				return err
 			}
-			return ping(all[i], shopLogin)
+			return ping(all[i], connects[i])
 		})
 	}
 	err := logins.Wait()

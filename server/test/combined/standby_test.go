@@ -51,7 +51,9 @@ func (w *world) connectStandby() {
 		brokers := []int{1, 1, 3}[w.variant>>8%3]
 		s := newWorld(w.t, plan{brokers: brokers, topics: w.topics}, w.journal)
 		s.row = "standby"
-		s.cluster = sim.StartRemote(w.t, testcluster.Options{Brokers: brokers, Alone: brokers == 1, Kafka: true, WebSocket: true, Racks: true})
+		s.cluster = sim.StartRemote(w.t, testcluster.Options{
+			Brokers: brokers, Alone: brokers == 1, Kafka: true, WebSocket: true, Racks: true, Auth: provider{},
+		})
 		w.standby = &standby{world: s, causes: map[string]int{}}
 		s.addUser(localAdmin)
 		s.tokens[admin] = s.tokens[localAdmin]

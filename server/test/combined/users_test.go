@@ -1,9 +1,11 @@
 package combined
 
 import (
+	"context"
 	"fmt"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/server/test/combined/model"
 )
 
@@ -25,6 +27,7 @@ type user struct {
 	rights   rights
 	confined bool   // it has its rights only for the first topic
 	ownKey   string // it may also publish to the subjects that end in this token
+	signsOn  bool   // it logs in with the token of an identity provider
 }
 
 const (
@@ -55,12 +58,36 @@ var users = []*user{
 			"kafka:all topic:t0> deny=true", "create,kafka:read group:>", "kafka:write transaction:>",
 		},
 	},
+	{
+		name: "workload", rights: mayProduce | mayConsume, signsOn: true,
+		rules: []string{"produce,consume topic:>", "create,consume group:>", anyTransaction},
+	},
 	{name: "sensor", ownKey: "a", rules: []string{"produce topic:*.a", "produce topic:$KV.*.a"}},
+}
+
+// provider is the auth plugin of all clusters. Its only token outlasts a scenario.
+type provider struct{}
+
+const workloadToken, issuer = "workload-token", "https://login.example.com"
+
+func (provider) Authenticate(_ context.Context, c auth.Credentials) (auth.Identity, error) {
+	if c.Secret != workloadToken {
+		return auth.Identity{}, auth.Reject("the token is unknown")
+	}
+	return auth.Identity{Provider: "corp", Issuer: issuer, Subject: "pod 1", Groups: []string{"workloads"}, Expiry: time.Now().Add(24 * time.Hour)}, nil
+}
+
+func (provider) Providers(context.Context, bool) ([]auth.Provider, error) {
+	return []auth.Provider{{Name: "corp", Issuer: issuer}}, nil
 }
 
 // addUser gives the user a token, because a password would be hashed for each connection.
 func (w *world) addUser(u *user) {
 	w.insist(w.topics[0], "add a user", func(c *call) error {
+		if u.signsOn {
+			w.tokens[u] = workloadToken
+			return c.query("USER ADD "+u.name+" identity=corp:group=workloads", new(any))
+		}
 		var added struct {
 			Token string `json:"new_token"`
 		}

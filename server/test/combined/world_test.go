@@ -97,7 +97,7 @@ func (w *world) startCluster() {
 	}
 	w.cluster = sim.Start(w.t, testcluster.Options{
 		Brokers: w.brokers, Alone: w.brokers == 1, Kafka: true, WebSocket: true, Racks: true, Prepare: setDefaults,
-		Bucket: w.objects, Env: []string{"TRUNKLINE_TIER_DELETE_DELAY=12s"},
+		Auth: provider{}, Bucket: w.objects, Env: []string{"TRUNKLINE_TIER_DELETE_DELAY=12s"},
 	})
 	clear(w.tokens)
 	clear(w.pool)
