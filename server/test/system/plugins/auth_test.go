@@ -3,7 +3,9 @@ package plugins
 import (
 	"crypto/rand"
 	"crypto/sha256"
+	"crypto/tls"
 	"fmt"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,6 +13,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/testcert"
 	"github.com/trunkline-mq/trunkline/plugins/auth/oidc/oidctest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
@@ -249,5 +252,19 @@ func TestMissingFileOfAuthProviderFailsTheCheckButNotTheStart(t *testing.T) {
 		console := harness.NewConsole(t, s.Client)
 		console.Set("TRUNKLINE_AUTH_OIDC", list)
 		play(t, console, "$ trunkline-server -t\n…"+want+"…\n[2]\n")
+	}
+}
+
+func TestAuthPluginTrustsTheCertificatesOfItsServer(t *testing.T) {
+	t.Parallel()
+	ca, web := testcert.NewCA(t), httptest.NewUnstartedServer(nil)
+	p := oidctest.New("https://" + web.Listener.Addr().String())
+	web.Config.Handler = p
+	web.TLS = &tls.Config{Certificates: []tls.Certificate{ca.Server(t).Pair}}
+	web.StartTLS()
+	t.Cleanup(web.Close)
+	_, login := serveOIDC(t, p, "SSL_CERT_FILE="+ca.File)
+	if got := login(); got != "+OK shop" {
+		t.Error(got)
 	}
 }
