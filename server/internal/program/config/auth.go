@@ -53,7 +53,7 @@ func authKeys() []key {
 			span(func(c *Config) *time.Duration { return &c.Auth.Timeout }, 100*time.Millisecond, 10*time.Minute)},
 		{oidcKey, []any{}, "", "OpenID Connect providers whose tokens clients can log in with, such as " +
 			"[{name: corp, issuer: \"https://login.example.com\", audience: trunkline}]. Use the same list on all brokers.",
-			entryList("docs/reference/configuration.md", parseProviders, func(c *Config) *[]oidc.Provider { return &c.Auth.OIDC })},
+			entryList("docs/guides/sso.md", parseProviders, func(c *Config) *[]oidc.Provider { return &c.Auth.OIDC })},
 		{authPluginKey, "", "", "Name of a third-party plugin under plugins.auth that checks the secrets of clients, in place of auth.oidc.",
 			parsed("a plugin's name or empty", func(c *Config, s string) error { c.Auth.Plugin = s; return nil })},
 		{"auth.session_max", "24h", "", "Longest time for which a login through auth.oidc or auth.plugin lasts, even if its token expires later.",
