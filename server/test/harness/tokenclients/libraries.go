@@ -101,12 +101,13 @@ func (r *Run) startNATS() sendFunc {
 	// The library leaves it to the application to repeat a publish that a reconnect has interrupted.
 	return func(value string) {
 		for ctx.Err() == nil {
-			if _, err := js.Publish(ctx, r.name, []byte(value), jetstream.WithMsgID(value)); err == nil {
+			_, err := js.Publish(ctx, r.name, []byte(value), jetstream.WithMsgID(value))
+			if err == nil {
 				r.add(r.acked, value)
 				return
-			} else if backoff.Sleep(ctx, time.Second) == nil {
-				r.t.Logf("%s repeats a publish: %v", r.name, err)
 			}
+			r.t.Logf("%s repeats a publish: %v", r.name, err)
+			_ = backoff.Sleep(ctx, time.Second)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package login
 import (
 	"bufio"
 	"context"
+	"encoding/json"
 	"io"
 	"os"
 	"os/exec"
@@ -10,12 +11,14 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-rod/rod"
 	"github.com/go-rod/rod/lib/launcher"
 	"github.com/go-rod/rod/lib/proto"
 
 	"github.com/trunkline-mq/trunkline/internal/testenv"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -58,6 +61,7 @@ func (s *site) logInToConsole(t *testing.T) {
 }
 
 func (s *site) logInWithCLI(t *testing.T) {
+	run(t, s.admin, "kcadm.sh update realms/corp -s accessTokenLifespan=20")
 	console := harness.NewConsole(t, s.server.Client)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*harness.Patience)
 	cmd := exec.CommandContext(ctx, harness.Binary("trunkline"), "login", "--no-browser")
@@ -84,4 +88,11 @@ func (s *site) logInWithCLI(t *testing.T) {
 	if got := run(t, console, "trunkline sub orders@earliest --exit"); got != "one tea" {
 		t.Errorf("the person reads %q", got)
 	}
+	expiry := func() time.Time {
+		var user struct{ Session answer.Session }
+		check(t, json.Unmarshal([]byte(run(t, console, "trunkline user info --json")), &user))
+		return user.Session.Expires
+	}
+	first := expiry()
+	harness.Eventually(t, "the CLI refreshes its token", func() bool { return expiry().Sub(first) >= time.Second })
 }
