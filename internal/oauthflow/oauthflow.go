@@ -99,9 +99,7 @@ func (c Client) request(ctx context.Context, call func(context.Context) (*oauth2
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	// A redirect would send the secrets to another address.
-	client := &http.Client{Transport: c.Transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	response, err := call(context.WithValue(ctx, oauth2.HTTPClient, client))
+	response, err := call(context.WithValue(ctx, oauth2.HTTPClient, c.httpClient()))
 	if err != nil {
 		return nil, c.explain(err)
 	}
@@ -138,8 +136,9 @@ func (c Client) selectToken(response *oauth2.Token) (Token, error) {
 	if token.Secret == "" {
 		return Token{}, fmt.Errorf("%w: the provider returned no ID token", ErrRefused)
 	}
-	if seconds := claimsOf(token.Secret).Expiry; token.Expiry.IsZero() && seconds > 0 {
-		token.Expiry = time.Unix(int64(seconds), 0)
+	claimed := time.Unix(int64(claimsOf(token.Secret).Expiry), 0)
+	if claimed.Unix() > 0 && (token.Expiry.IsZero() || claimed.Before(token.Expiry)) {
+		token.Expiry = claimed
 	}
 	return token, nil
 }

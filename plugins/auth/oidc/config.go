@@ -68,8 +68,8 @@ func (p Provider) check() error {
 	if err := oauthflow.CheckURL(p.Issuer); err != nil {
 		return fmt.Errorf("issuer: %w", err)
 	}
-	if strings.ContainsAny(p.Issuer, "?# ") || strings.HasSuffix(p.Issuer, discoveryPath) {
-		return errors.New("issuer must equal the claim iss of the tokens, without a query, a fragment, spaces or " + discoveryPath)
+	if strings.ContainsAny(p.Issuer, "?# ") || strings.HasSuffix(p.Issuer, oauthflow.DiscoveryPath) {
+		return errors.New("issuer must equal the claim iss of the tokens, without a query, a fragment, spaces or " + oauthflow.DiscoveryPath)
 	}
 	if len(p.Audience) == 0 || slices.Contains(p.Audience, "") {
 		return errors.New("audience is required, so that tokens for other services are refused")

@@ -19,7 +19,6 @@ import (
 )
 
 const (
-	discoveryPath  = "/.well-known/openid-configuration"
 	requestTimeout = 10 * time.Second
 	bodyBytesMax   = 1 << 20
 	redirectsMax   = 5
@@ -43,7 +42,7 @@ func (r remote) discover(ctx context.Context) (endpoints, error) {
 		endpoints
 		Issuer string `json:"issuer"`
 	}
-	if err := r.get(ctx, strings.TrimSuffix(r.Issuer, "/")+discoveryPath, &document); err != nil {
+	if err := r.get(ctx, strings.TrimSuffix(r.Issuer, "/")+oauthflow.DiscoveryPath, &document); err != nil {
 		return endpoints{}, fmt.Errorf("download the discovery document: %w", err)
 	}
 	if document.Issuer != r.Issuer {

@@ -50,7 +50,11 @@ func (l *login) run(ctx context.Context) error {
 	} else if slices.ContainsFunc(strings.Split(file.Server, ","), isRemote) {
 		l.shell.Note("trunkline: warning: without TLS, others on the network can read the token; use tls:// in the server's URL")
 	}
-	token, err := l.authorize(ctx, oauthflow.Client{Login: saved.Provider})
+	flow := oauthflow.Client{Login: saved.Provider}
+	if err := flow.CheckTokenURL(ctx); err != nil {
+		return err
+	}
+	token, err := l.authorize(ctx, flow)
 	if err != nil {
 		return err
 	}
