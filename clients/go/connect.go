@@ -174,6 +174,9 @@ func (g *greeter) logIn(ctx context.Context, upgraded bool) error {
 		if err := g.read(); err != nil {
 			return err
 		}
+		if g.frame.Kind == line.FrameOK && g.opt.login.token != nil {
+			g.opt.login.tokenWorked.Store(true)
+		}
 		switch kind := g.frame.Kind; {
 		case kind == line.FrameOK && !upgraded:
 			return nil
@@ -201,6 +204,9 @@ func (g *greeter) refusal() error {
 	}
 	if expiry, hasExpired := expiredAt(g.token); hasExpired && e.Code == errcode.NotAuthenticated {
 		e.Text = "the token expired at " + expiry.Format(time.RFC3339) + "; get a new token from the identity provider"
+	}
+	if e.Code == errcode.NotAuthenticated && g.opt.login.isStale(g.token) {
+		return fmt.Errorf("%w to %s: %w: %s", ErrConnect, g.to.Address, ErrNoToken, e.Text)
 	}
 	if e.Code == errcode.AuthUnavailable {
 		return fmt.Errorf("%w to %s: %w", ErrConnect, g.to.Address, e)

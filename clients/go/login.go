@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"encoding/base64"
 	"strings"
+	"sync/atomic"
 
 	"github.com/nats-io/nkeys"
 )
@@ -15,7 +16,8 @@ type login struct {
 	credentials func(nonce string) (credentials, error)
 	token       func(context.Context) (string, error) // from WithTokenFunc; applies only if credentials is nil
 	tokenUser   string
-	tls         *tls.Config // nil: TLS only if the server requires it
+	tokenWorked *atomic.Bool // a server has accepted a result of token
+	tls         *tls.Config  // nil: TLS only if the server requires it
 	tlsFirst    bool
 	trusted     []string // HOST:PORT that the user has named to another client of the same cluster
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
@@ -32,6 +33,7 @@ func WithTokenFunc(get func(context.Context) (string, error)) Option {
 		}
 		o.login.credentials = nil
 		o.login.token = get
+		o.login.tokenWorked = new(atomic.Bool)
 	}
 }
 
@@ -74,6 +76,14 @@ func (l *login) freshToken(ctx context.Context) (string, error) {
 	return token, nil
 }
 
+// isStale reports whether a refused token is from a function that has worked before, and has expired. Its source is then
+// probably late, for example during an outage of the provider.
+func (l *login) isStale(token string) bool {
+	const clockTolerance = 2 * time.Second
+	expiry, _ := expiredAt(token)
+	return l.token != nil && l.tokenWorked.Load() && !expiry.IsZero() && time.Until(expiry) < clockTolerance
+}
+
 func checkTokenSize(token string) error {
 	if token == "" {
 		return errors.New("the token is empty")
@@ -84,7 +94,7 @@ func checkTokenSize(token string) error {
 	return nil
 }
 
-// expiredAt returns the expiry of a JWT if that is in the past. The result only explains a refusal, because servers do not
+// expiredAt returns the expiry of a JWT and whether that is in the past. It only explains a refusal, because servers do not
 // name the failed check to a client that has not logged in.
 func expiredAt(token string) (_ time.Time, hasExpired bool) {
 	parts := strings.Split(token, ".")
