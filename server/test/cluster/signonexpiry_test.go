@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"sync"
@@ -10,7 +11,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
@@ -70,18 +74,91 @@ func TestExpiryAnswersEveryStoredRecord(t *testing.T) {
 }
 
 func TestExpiryCarriesOutNothingAfterAnUnansweredCommand(t *testing.T) {
+	for _, waiting := range []string{"USER INFO", "PUB $JS.API.INFO _INBOX.a 0\r\n"} {
+		withSignOn(t, testcluster.Options{Alone: true}, func(s *signOn) {
+			l := s.broker.Line()
+			s.want(l.Ask("AUTH "+s.tokenFor(2*time.Second)), "+OK")
+			time.AfterFunc(4*time.Second, s.broker.FreezeDisk())
+			s.want(l.Ask("SEND orders first\r\n"+waiting+"\r\nSEND orders second"), "+OK orders/0@0")
+			s.want(l.Read(), "expired")
+			if stored := s.broker.ReadAll("orders", 0); len(stored) != 1 {
+				s.Errorf("the log has %v", stored)
+			}
+		})
+	}
+}
+
+func TestExpiryNeverReportsAGroupCommandInFlightAsUndone(t *testing.T) {
+	withSignOn(t, testcluster.Options{}, func(s *signOn) {
+		s.administer("USER ALTER shop admin=true")
+		for _, b := range s.cluster.Brokers {
+			s.broker.Ask("GROUP CREATE g") // it may still exist
+			l := b.Line()
+			expiry := time.Now().Add(5 * time.Second).Truncate(time.Second)
+			s.want(l.Ask("AUTH "+s.tokenFor(5*time.Second)), "+OK")
+			<-time.After(time.Until(expiry) - 100*time.Millisecond)
+			for _, frozen := range s.cluster.Brokers {
+				time.AfterFunc(2*time.Second, frozen.FreezeDisk())
+			}
+			got := l.Ask("GROUP DELETE g")
+			s.want(l.Read(), "expired")
+			<-time.After(10 * time.Second)
+			if words := strings.Fields(got); words[0] == "-ERR" && errcode.Code(words[1]).Outcome() != errcode.Unknown {
+				s.want(got+s.broker.Ask("GROUP INFO g").Line, "DATA")
+			}
+		}
+	})
+}
+
+func TestFailedRenewalKeepsTheOpenTransaction(t *testing.T) {
 	withSignOn(t, testcluster.Options{Alone: true}, func(s *signOn) {
 		l := s.broker.Line()
-		s.want(l.Ask("AUTH "+s.tokenFor(2*time.Second)), "+OK")
-		thaw := s.broker.FreezeDisk()
-		l.Send("SEND orders first\r\nUSER INFO\r\nSEND orders second\r\n")
-		<-time.After(4 * time.Second)
-		thaw()
-		s.want(l.Read(), "+OK orders/0@0")
-		s.want(l.Read(), "expired")
-		if stored := s.broker.ReadAll("orders", 0); len(stored) != 1 {
-			s.Errorf("the log has %v", stored)
+		for _, request := range []string{"AUTH " + s.tokenFor(time.Hour), "BEGIN", "SEND orders x", "AUTH " + hangingSecret, "AUTH wrong"} {
+			l.Ask(request)
 		}
+		s.want(l.Ask("COMMIT"), "+OK")
+	})
+}
+
+func TestExpiredKafkaConnectionNeitherFinishesARequestNorKeepsItsQuota(t *testing.T) {
+	withSignOn(t, testcluster.Options{Alone: true}, func(s *signOn) {
+		slow, idle := s.dialKafka(), s.dialKafka()
+		slow.LogInWithToken(s.tokenFor(2 * time.Second))
+		idle.LogInWithToken(s.tokenFor(2 * time.Second))
+		request := kmsg.NewRequestFormatter().AppendRequest(nil, kafkaconn.Produce("orders", 0, kafkaconn.Batch("late")), 1)
+		_, _ = slow.Write(request[:10])
+		<-time.After(3 * time.Second)
+		_, _ = slow.Write(request[10:])
+		slow.AwaitEnd()
+		s.administer("USER ALTER shop connections=1")
+		<-time.After(10 * time.Minute)
+		s.want(firstAnswer(s.broker.Line(), "AUTH "+s.tokenFor(time.Hour)), "+OK")
+	})
+}
+
+func TestGoClientOutlastsAStaleTokenSource(t *testing.T) {
+	withSignOn(t, testcluster.Options{Alone: true}, func(s *signOn) {
+		begin, old := time.Now(), s.tokenFor(5*time.Second)
+		token := func(context.Context) (string, error) {
+			if time.Since(begin) < 20*time.Second {
+				return old, nil
+			}
+			return s.tokenFor(time.Hour), nil
+		}
+		ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
+		defer cancel()
+		c, err := trunkline.Dial(ctx, s.broker.Address, trunkline.WithDialer(s.cluster.DialContext), trunkline.WithTokenFunc(token))
+		scenario.Must(s.T, err)
+		defer func() { _ = c.Close() }()
+		sub, err := c.Subscribe(ctx, "orders/0@0")
+		scenario.Must(s.T, err)
+		<-time.After(10 * time.Second)
+		s.administer("SEND orders x")
+		for _, err := range sub.Messages(ctx) {
+			scenario.Must(s.T, err)
+			return
+		}
+		s.Error("the subscription has ended")
 	})
 }
 

@@ -88,7 +88,7 @@ func (c *conn) run() {
 		return
 	}
 	defer c.srv.opt.Registry.Remove(c)
-	defer func() { c.login.session.Load().Close() }()
+	defer c.login.close()
 	defer c.memory.close()
 	defer c.client.EndFetches()
 	var writer sync.WaitGroup

@@ -26,10 +26,19 @@ type login struct {
 	mechanism string        // of the handshake; empty: there was none
 	raw       bool          // the next frame is a message of SASL, as after version 0 of the handshake
 	renewing  bool          // a client that has logged in has repeated the handshake (KIP-368)
+	lapse     *time.Timer   // closes the connection; nil: the session does not expire
 	scram     *access.Scram // after its first message
 }
 
 func (l *login) isIn() bool { return l.session.Load() != nil }
+
+// close ends the session after the connection's last request.
+func (l *login) close() {
+	l.session.Load().Close()
+	if l.lapse != nil {
+		l.lapse.Stop()
+	}
+}
 
 // hasExpired and remaining need a session.
 func (l *login) hasExpired() bool { return l.session.Load().Login().HasExpired() }
@@ -78,11 +87,17 @@ func (c *conn) secure() error {
 	return nil
 }
 
+var errExpired = errors.New("the login has expired, and the client has not reauthenticated (KIP-368)")
+
+// lapseTime is how long after its expiry a connection may still reauthenticate, and count for its user's quota. It is Kafka's
+// default for connections.max.idle.ms.
+const lapseTime = 10 * time.Minute
+
 // admit logs a client in that sends a request without SASL: by its certificate, or as anonymous.
 func (c *conn) admit() error {
 	switch {
 	case c.login.isIn() && c.login.hasExpired():
-		return errors.New("the login has expired, and the client has not reauthenticated (KIP-368)")
+		return errExpired
 	case c.login.isIn():
 		return nil
 	case c.login.mechanism != "":
@@ -101,7 +116,9 @@ func (c *conn) admit() error {
 func (c *conn) enter(ctx context.Context, p access.Proof) *errcode.Error {
 	if c.login.renewing {
 		c.login.renewing = false
-		return c.login.session.Load().Renew(ctx, c.client.Address(), p)
+		err := c.login.session.Load().Renew(ctx, c.client.Address(), p)
+		c.login.lapse.Reset(time.Until(c.login.session.Load().Login().Expires.Add(lapseTime)))
+		return err
 	}
 	as, err := c.srv.gate.LogIn(ctx, c.client.Address(), p)
 	if err != nil {
@@ -118,6 +135,9 @@ func (c *conn) enter(ctx context.Context, p access.Proof) *errcode.Error {
 	}
 	c.client.SetLogin(as)
 	c.login.session.Store(s)
+	if !as.Expires.IsZero() {
+		c.login.lapse = time.AfterFunc(time.Until(as.Expires.Add(lapseTime)), c.abort)
+	}
 	return nil
 }
 

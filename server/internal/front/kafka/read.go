@@ -63,6 +63,9 @@ func (c *conn) read() error {
 		if err != nil {
 			return err
 		}
+		if c.login.isIn() && !precedesLogin(k.Key) && c.login.hasExpired() { // while the request arrived
+			return errExpired
+		}
 		if r, ok := k.Body.(*kmsg.ProduceRequest); ok {
 			k.produced = c.produce(r, k.frame)
 		} else {

@@ -9,9 +9,11 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
 )
 
-// fail answers a command that was refused. An open transaction fails with it.
+// fail answers a command that was refused. An open transaction fails with it, unless it is the renewal of a login.
 func (c *conn) fail(cmd *line.Command, e *errcode.Error) {
-	c.failTransaction(e)
+	if cmd.Verb != line.Auth {
+		c.failTransaction(e)
+	}
 	c.box.Answer(func(dst []byte) []byte { return command.AppendRefusal(dst, &c.opt, cmd, e) })
 }
 

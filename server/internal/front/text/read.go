@@ -109,6 +109,9 @@ func (c *conn) handleAll(cmd *line.Command) error {
 			}
 			published++
 			content += len(cmd.Header) + len(cmd.Payload)
+			if c.isLoggedOut() {
+				break
+			}
 		}
 	}
 }

@@ -26,8 +26,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -38,7 +36,7 @@ type Gate struct {
 	Audit
 	state      atomic.Pointer[state] // written under mu
 	checks     *checks
-	plugin     plugin
+	plugin     *plugin
 	sessionMax atomic.Int64 // a time.Duration
 
 	mu     sync.Mutex
@@ -55,7 +53,7 @@ type state struct {
 // New returns a gate without users. authenticator is the auth plugin, or nil.
 func New(log *slog.Logger, authenticator auth.Authenticator) *Gate {
 	g := &Gate{Audit: newAudit(log), checks: newChecks(), open: make(access.Index[*Session]), meters: make(map[string]*meter)}
-	g.plugin = plugin{auth: authenticator, slots: semaphore.NewWeighted(pluginCallsMax)}
+	g.plugin = newPlugin(authenticator)
 	g.state.Store(&state{})
 	return g
 }

@@ -151,7 +151,7 @@ func (g *Gate) Redeem(ctx context.Context, address string, grant auth.Grant) (to
 	if g.checks.run(ctx, address, func() bool { return true }) != nil {
 		return "", errTooMany
 	}
-	err := g.plugin.call(ctx, func(ctx context.Context) (err error) {
+	err := g.plugin.grants.call(ctx, func(ctx context.Context) (err error) {
 		token, err = redeemer.Redeem(ctx, grant)
 		return err
 	})

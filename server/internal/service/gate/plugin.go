@@ -19,7 +19,7 @@ import (
 const (
 	// PluginTime limits a call to the auth plugin, including the wait for a free slot. It is below the HTTP port's time for a response.
 	PluginTime = 4 * time.Second
-	// pluginCallsMax limits the calls in flight, each of which holds copies of a secret.
+	// pluginCallsMax limits the calls of one kind in flight, each of which holds copies of a secret.
 	pluginCallsMax = 256
 	// cacheTime is how long an identity is reused, because every HTTP request logs in.
 	cacheTime = 5 * time.Second
@@ -29,8 +29,9 @@ const (
 
 // plugin calls the auth plugin. A call holds neither a lane nor a processor of checks, so it delays no other login.
 type plugin struct {
-	auth  auth.Authenticator // nil: there is none
-	slots *semaphore.Weighted
+	auth auth.Authenticator // nil: there is none
+	// Each kind of call has its own slots, so that those which wait for a provider delay no check of a token.
+	checks, lists, grants slots
 
 	mu         sync.Mutex
 	cache      map[cacheKey]auth.Identity
@@ -40,14 +41,22 @@ type plugin struct {
 
 type cacheKey struct{ name, secret [sha256.Size]byte }
 
+// slots limits the calls of one kind.
+type slots struct{ *semaphore.Weighted }
+
+func newPlugin(a auth.Authenticator) *plugin {
+	newSlots := func() slots { return slots{semaphore.NewWeighted(pluginCallsMax)} }
+	return &plugin{auth: a, checks: newSlots(), lists: newSlots(), grants: newSlots()}
+}
+
 // call runs f within the limits for time and concurrency.
-func (p *plugin) call(ctx context.Context, f func(context.Context) error) error {
+func (s slots) call(ctx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, PluginTime)
 	defer cancel()
-	if p.slots.Acquire(ctx, 1) != nil {
+	if s.Acquire(ctx, 1) != nil {
 		return errors.New("too many logins are waiting for the auth plugin")
 	}
-	defer p.slots.Release(1)
+	defer s.Release(1)
 	return f(ctx)
 }
 
@@ -58,7 +67,7 @@ func (p *plugin) authenticate(ctx context.Context, c auth.Credentials) (auth.Ide
 	if found {
 		return id, nil
 	}
-	err := p.call(ctx, func(ctx context.Context) (err error) {
+	err := p.checks.call(ctx, func(ctx context.Context) (err error) {
 		id, err = p.auth.Authenticate(ctx, c)
 		return err
 	})
@@ -121,7 +130,7 @@ func (g *Gate) Providers(ctx context.Context, probe bool) (all []auth.Provider, 
 	if g.plugin.auth == nil {
 		return nil, nil
 	}
-	err := g.plugin.call(ctx, func(ctx context.Context) (err error) {
+	err := g.plugin.lists.call(ctx, func(ctx context.Context) (err error) {
 		all, err = g.plugin.auth.Providers(ctx, probe)
 		return err
 	})

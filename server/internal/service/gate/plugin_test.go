@@ -42,6 +42,11 @@ func (p *scriptedPlugin) Authenticate(ctx context.Context, c auth.Credentials) (
 	return id, nil
 }
 
+func (*scriptedPlugin) Redeem(ctx context.Context, _ auth.Grant) (string, error) {
+	<-ctx.Done()
+	return "", ctx.Err()
+}
+
 func gateWithPlugin(log slog.Handler) (*Gate, *scriptedPlugin) {
 	p := new(scriptedPlugin)
 	g := New(slog.New(log), p)
@@ -57,6 +62,7 @@ func TestHangingPluginDelaysNoOtherLoginOfTheAddress(t *testing.T) {
 		var hanging sync.WaitGroup
 		for _, proof := range []access.Proof{{Token: "valid"}, {User: "root", Password: "secret"}} {
 			for range pluginCallsMax - 1 {
+				hanging.Go(func() { _, _ = g.Redeem(t.Context(), "10.0.0.1:1", auth.Grant{}) })
 				hanging.Go(func() {
 					if _, err := g.LogIn(t.Context(), "10.0.0.1:1", access.Proof{Token: "hang"}); err != errUnavailable || time.Since(begin) > PluginTime {
 						t.Errorf("a hanging login ends after %s with %v", time.Since(begin), err)

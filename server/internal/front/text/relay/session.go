@@ -98,18 +98,25 @@ func (s *Session) Do(ctx context.Context, at Target, cmd *line.Command) (isRefus
 		return false, Failed(err)
 	}
 	var refused atomic.Bool // the answer may come after the wait has ended
+	var answered sync.Once
 	fault := s.ask(r, commandText(cmd), func(frame []byte) {
 		refused.Store(frame[0] == '-')
 		if len(cmd.Args) > 0 && frame[0] == '+' {
 			s.note(cmd.Verb, string(cmd.Args[0]), frame)
 		}
-		s.Box.Answer(func(dst []byte) []byte { return append(dst, frame...) })
+		answered.Do(func() { s.Box.Answer(func(dst []byte) []byte { return append(dst, frame...) }) })
 	})
+	if fault == nil {
+		answered.Do(func() { fault = errStopped })
+	}
 	if fault != nil && cmd.Verb == line.Commit {
 		return false, errcode.Wrap(errcode.StorageUnknown, fault.Err, fault.What, "the offsets may or may not be stored; join again")
 	}
 	return refused.Load(), fault
 }
+
+// errStopped answers a command in flight, because clients take a command without an answer for unread.
+var errStopped = errcode.New(errcode.Timeout, "the connection is closing before the group's coordinator has answered", "check whether the request took effect")
 
 // note remembers the memberships of the client.
 func (s *Session) note(v line.Verb, group string, answer []byte) {
