@@ -64,9 +64,24 @@ const (
 	waySingle // to a live subject
 )
 
+// BufferFor returns the limit for a producer's records without a result. The renewal of a login waits behind those records, so
+// they must pass the user's quota long before the token expires.
+func BufferFor(ctx context.Context, c *trunkline.Client) trunkline.ProducerOption {
+	limit := int64(bufferBytes)
+	if c.Info().AuthRequired {
+		ctx, cancel := context.WithTimeout(ctx, answerPatience)
+		defer cancel()
+		u, err := c.UserInfo(ctx, "") // the first record reports a failure
+		if err == nil && u.Session != nil && u.BytesIn > 0 {
+			limit = min(limit, u.BytesIn)
+		}
+	}
+	return trunkline.WithBufferBytes(limit)
+}
+
 // New returns a publisher. Close it.
-func New(c *trunkline.Client, opt Options) (*Publisher, error) {
-	p, err := c.NewProducer(trunkline.WithAcks(opt.Acks), trunkline.WithBufferBytes(bufferBytes),
+func New(ctx context.Context, c *trunkline.Client, opt Options) (*Publisher, error) {
+	p, err := c.NewProducer(trunkline.WithAcks(opt.Acks), BufferFor(ctx, c),
 		trunkline.WithRecordTimeout(Patience), trunkline.RetryIf(IsWorthRetry))
 	if err != nil {
 		return nil, err

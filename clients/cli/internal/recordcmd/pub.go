@@ -139,7 +139,7 @@ func (cs *commands) publishBody(ctx context.Context, c *trunkline.Client, args [
 		return err
 	}
 	defer in.Close()
-	by, end, err := f.publisher(c)
+	by, end, err := f.publisher(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -171,9 +171,9 @@ func (cs *commands) publishBody(ctx context.Context, c *trunkline.Client, args [
 
 // publisher returns the sender for BODY and the function that closes it. PUB has no acks option and cannot
 // carry all binary headers, so these need PRODUCE.
-func (f *pubFlags) publisher(c *trunkline.Client) (by measure.Publisher, end func(), err error) {
+func (f *pubFlags) publisher(ctx context.Context, c *trunkline.Client) (by measure.Publisher, end func(), err error) {
 	if f.encoding.addsHeaders() {
-		p, err := bulk.New(c, bulk.Options{Acks: trunkline.Acks(f.acks), Exact: true})
+		p, err := bulk.New(ctx, c, bulk.Options{Acks: trunkline.Acks(f.acks), Exact: true})
 		if err != nil {
 			return by, nil, err
 		}
@@ -182,7 +182,7 @@ func (f *pubFlags) publisher(c *trunkline.Client) (by measure.Publisher, end fun
 	if f.acks == string(trunkline.AcksAll) {
 		return measure.ByClient(c), func() {}, nil
 	}
-	p, err := c.NewProducer(trunkline.WithAcks(trunkline.Acks(f.acks)), trunkline.RetryUnknown(false))
+	p, err := c.NewProducer(trunkline.WithAcks(trunkline.Acks(f.acks)), trunkline.RetryUnknown(false), bulk.BufferFor(ctx, c))
 	if err != nil {
 		return by, nil, err
 	}

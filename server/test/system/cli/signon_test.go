@@ -50,6 +50,16 @@ func startSignOn(t *testing.T, p *oidctest.Provider, env ...string) (_ *harness.
 	return s, console, play
 }
 
+func TestThrottledPublisherOutlivesItsTokens(t *testing.T) {
+	t.Parallel()
+	p := oidctest.Start(t)
+	_, _, play := startSignOn(t, p)
+	p.SetLifetime(8 * time.Second)
+	play(`$ trunkline login &> said; trunkline user alter root --bytes-in 20KiB > said; trunkline topic create t > said
+> seq -f %01000g 300 | timeout 50 trunkline pub t --lines &> said && trunkline sub t@earliest --exit --format '%o\n' 2> said | wc -l
+300`)
+}
+
 func TestRunningCommandsOutliveTheirTokens(t *testing.T) {
 	t.Parallel()
 	p := oidctest.Start(t)
