@@ -12,7 +12,7 @@ import (
 func CheckURL(text string) error {
 	u, err := url.Parse(text)
 	if err != nil || u.User != nil {
-		return errors.New("the URL is malformed or contains credentials")
+		return errors.New("the URL is malformed or contains credentials; write https://HOST/PATH")
 	}
 	host := u.Hostname()
 	isLoopback := strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()

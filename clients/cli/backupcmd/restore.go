@@ -333,6 +333,9 @@ func (r *restoring) restoreUsers(ctx context.Context, users []json.RawMessage) e
 		return fmt.Errorf("topics and groups are restored, but not all users: %w", err)
 	}
 	r.summary.Users = result.Added
+	for _, text := range result.Warnings {
+		r.note("%s", text)
+	}
 	for _, name := range result.Kept {
 		if name == access.Everybody {
 			r.note("the backup's rules for all users differ from those here, and are not restored; trunkline acl add '*' adds one")

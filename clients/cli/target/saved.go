@@ -109,7 +109,7 @@ func savedToken(file *savedlogin.File, cluster string) func(context.Context) (st
 	}
 	return func(ctx context.Context) (string, error) {
 		if server, ok := trunkline.TokenRecipient(ctx); ok && server.Trunkline.Cluster != cluster {
-			return refuse("the saved login is for another cluster, which had this address")
+			return refuse("the login that is saved for " + file.Server + " is for another cluster than this server's")
 		}
 		l, err := file.Fresh(ctx)
 		switch {

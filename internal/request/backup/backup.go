@@ -265,4 +265,6 @@ type RestoreUsers struct {
 	Added int      `json:"added"`
 	Kept  []string `json:"kept,omitempty"`  // users that exist, and differ from those of the backup
 	First bool     `json:"first,omitempty"` // the server had no users
+
+	Warnings []string `json:"warnings,omitempty"` // about users that cannot log in
 }

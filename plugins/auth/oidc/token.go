@@ -43,6 +43,9 @@ func parseToken(text string) (*token, error) {
 	if len(text) > auth.SecretBytesMax {
 		return nil, auth.Reject("the token is too large: expected at most %d bytes, found %d", auth.SecretBytesMax, len(text))
 	}
+	if strings.ContainsAny(text, ` "`) {
+		return nil, auth.Reject("the secret is not a JWT; send only the token, without quotes, JSON or the word Bearer")
+	}
 	t := &token{text: text}
 	first, _, _ := strings.Cut(text, ".")
 	decoded, err := base64.RawURLEncoding.DecodeString(first)

@@ -184,6 +184,11 @@ func AskBroker[A, R any](ctx context.Context, ps *Peers, c call.Call[A, R], id i
 	return c.Ask(ctx, ps.cluster, id, args)
 }
 
+// AskPatiently works like AskBroker for a call that waits for another system. ctx must have a deadline.
+func AskPatiently[A, R any](ctx context.Context, ps *Peers, c call.Call[A, R], id int32, args A) (R, error) {
+	return c.Ask(ctx, ps.cluster, id, args)
+}
+
 // Survey makes a call at all other brokers. It returns their answers, and the brokers that are down, have an earlier
 // version, or take too long.
 func Survey[A, R any](ctx context.Context, ps *Peers, c call.Call[A, R], args A) (all []R, unanswered []int32) {

@@ -344,6 +344,7 @@ func (a backupAdmin) restoreUsers(ctx context.Context, r *request.Restore) (resu
 	if fault != nil {
 		return result, fault
 	}
+	result.Warnings = a.svc.identityWarnings(ctx, all)
 	done, fault := a.broker.Links().Admit("users cannot be restored")
 	if fault != nil {
 		return result, fault

@@ -108,7 +108,7 @@ func (s *Service) probeProviders(ctx context.Context) answer.BrokerProviders {
 // checkProviders makes all brokers contact their identity providers, unless nothing here indicates that there are any.
 func (a clusterAdmin) checkProviders(ctx context.Context, _ request.CheckProviders) (answer.Providers, *errcode.Error) {
 	users := a.svc.users.Load()
-	result := answer.Providers{HasUsers: !users.IsEmpty(), Needed: neededProviders(users)}
+	result := answer.Providers{HasUsers: !users.IsEmpty(), Needed: neededProviders(users.Users())}
 	if a.svc.opt.Auth == nil && len(result.Needed) == 0 {
 		return result, nil
 	}
@@ -120,7 +120,7 @@ func (a clusterAdmin) checkProviders(ctx context.Context, _ request.CheckProvide
 	var asks sync.WaitGroup
 	for i, m := range others {
 		asks.Go(func() {
-			one, err := broker.AskBroker(ctx, a.broker.Peers(), callProviders, m.ID, call.NoArgs{})
+			one, err := broker.AskPatiently(ctx, a.broker.Peers(), callProviders, m.ID, call.NoArgs{})
 			if err != nil {
 				one = answer.BrokerProviders{Broker: m.ID, Error: err.Error()}
 			}
@@ -133,9 +133,30 @@ func (a clusterAdmin) checkProviders(ctx context.Context, _ request.CheckProvide
 	return result, nil
 }
 
+// identityWarnings names the issuers that some users need, and that this broker lacks.
+func (s *Service) identityWarnings(ctx context.Context, users []*access.User) (all []string) {
+	needed := neededProviders(users)
+	if len(needed) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	providers, err := s.gate.Providers(ctx, false)
+	if err != nil {
+		return []string{"users with identities may be unable to log in: " + err.Error()}
+	}
+	for _, n := range needed {
+		if !slices.ContainsFunc(providers, func(p auth.Provider) bool { return p.Issuer == n.Issuer }) {
+			all = append(all, fmt.Sprintf("identities of provider %s cannot log in here, because no provider has the issuer %s; add it to auth.oidc",
+				n.Name, n.Issuer))
+		}
+	}
+	return all
+}
+
 // neededProviders returns a provider for each issuer to which an identity is bound.
-func neededProviders(users *access.Set) (all []answer.Provider) {
-	for _, u := range users.Users() {
+func neededProviders(users []*access.User) (all []answer.Provider) {
+	for _, u := range users {
 		for _, id := range u.Identities {
 			if !slices.ContainsFunc(all, func(p answer.Provider) bool { return p.Issuer == id.Issuer }) {
 				all = append(all, answer.Provider{Name: id.Provider, Issuer: id.Issuer})

@@ -153,6 +153,7 @@ func (s *Service) describeMirrors(ctx context.Context, a mirrorArgs) []answer.Mi
 		m := p.describe(copies, covered)
 		if l := links[name]; p.Protocol == bridge.ProtocolTrunkline || p.Protocol == "" && l.Role != "" {
 			describeStandby(&m, s.ClusterID(), l, copies)
+			m.Warnings = slices.Concat(m.Warnings, s.identityWarnings(ctx, s.users.Load().Users()))
 		}
 		all = append(all, m)
 	}

@@ -45,6 +45,14 @@ func (p hangingPlugin) Authenticate(ctx context.Context, c auth.Credentials) (au
 	return p.Authenticator.Authenticate(ctx, c)
 }
 
+// Providers lets a probe take as long as one of a provider that hangs.
+func (p hangingPlugin) Providers(ctx context.Context, probe bool) ([]auth.Provider, error) {
+	if probe {
+		<-time.After(3 * time.Second)
+	}
+	return p.Authenticator.Providers(ctx, probe)
+}
+
 func startSignOn(t *testing.T, start func(testing.TB, testcluster.Options) *testcluster.Cluster, issuer string, o testcluster.Options) *signOn {
 	s := &signOn{T: t, provider: oidctest.New(issuer)}
 	corp := oidc.Provider{Name: "corp", Issuer: issuer, Audience: oidc.List{oidctest.Audience}}
@@ -178,6 +186,7 @@ func TestEveryPortAcceptsValidTokensAndRefusesAllOthers(t *testing.T) {
 		valid := []string{s.provider.Token("robot", nil), s.provider.TokenOfSize("robot", auth.SecretBytesMax)}
 		bad := append(s.provider.BadTokens("robot"),
 			oidctest.BadToken{Name: "too long", Token: s.provider.TokenOfSize("robot", auth.SecretBytesMax+4), Reason: "32 KiB"},
+			oidctest.BadToken{Name: "quoted", Token: `"` + valid[0] + `"`, Reason: "without quotes"},
 			oidctest.BadToken{Name: "no user", Token: s.provider.Token("stranger", nil), Reason: "no user has the identity corp:sub=stranger"})
 		var output strings.Builder
 		for _, port := range tokenPorts {
@@ -297,6 +306,15 @@ func TestEveryBrokerChecksItsProviders(t *testing.T) {
 	})
 }
 
+func TestRestoreWarnsOfIdentitiesWithoutTheirIssuer(t *testing.T) {
+	withSignOn(t, testcluster.Options{Alone: true}, func(s *signOn) {
+		const plan = `{"users":[{"name":"a","identities":[{"provider":"corp","issuer":"https://old.example.com","claim":"sub=a"}]}]}`
+		var got any
+		scenario.Must(s.T, s.broker.Query(fmt.Sprintf("RESTORE USERS 0 %d\r\n%s", len(plan), plan), &got))
+		s.want(fmt.Sprint(got), "added:1", "no provider has the issuer https://old.example.com")
+	})
+}
+
 func TestStandbyCopiesIdentitiesAndKeepsTheirIssuer(t *testing.T) {
 	withSignOn(t, testcluster.Options{Alone: true}, func(s *signOn) {
 		standby := startSignOn(s.T, sim.StartRemote, "https://other.example.com", testcluster.Options{Alone: true})
@@ -307,6 +325,9 @@ func TestStandbyCopiesIdentitiesAndKeepsTheirIssuer(t *testing.T) {
 			var got answer.User
 			scenario.Must(s.T, standby.broker.Query("USER INFO support", &got))
 			s.want(fmt.Sprint(got.Identities), "[{"+want+" https://login.example.com}]")
+			var mirror answer.Mirror
+			scenario.Must(s.T, standby.broker.Query("MIRROR INFO m", &mirror))
+			s.want(fmt.Sprint(mirror.Warnings), "no provider has the issuer https://login.example.com")
 			sim.Reload(standby.cluster, "{}")
 			<-time.After(5 * time.Second)
 		}

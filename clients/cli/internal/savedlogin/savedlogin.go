@@ -131,7 +131,7 @@ func (f *File) lock(ctx context.Context, timeout time.Duration) (*os.File, error
 		}
 		if backoff.Sleep(ctx, lockPause) != nil {
 			file.Close()
-			return nil, fmt.Errorf("lock %s, which another command may hold: %w", file.Name(), err)
+			return nil, fmt.Errorf("lock %s, which is held while a refresh waits for the identity provider: %w", file.Name(), err)
 		}
 	}
 }

@@ -128,7 +128,8 @@ func (c *console) finishSignOn(w http.ResponseWriter, r *http.Request) {
 	v := c.loginVisit(w, r)
 	a, ok := v.takeAttempt()
 	if !ok {
-		v.show(data{"Err": errcode.New(errcode.BadArgs, "this login did not begin in this browser, or has taken too long", "allow cookies, and log in again")})
+		v.show(data{"Err": errcode.New(errcode.BadArgs, "this login did not begin in this browser, or has taken too long",
+			"allow cookies, and log in again; behind a proxy, the console needs auth.console_url and sticky sessions")})
 		return
 	}
 	next := pathAfterLogin(a.Next)
