@@ -25,6 +25,7 @@ type Consumers struct {
 	all  []consumerLoad // by id
 	next int            // index of the member that is asked first
 	last int            // index of the member that was found last
+	run  run
 }
 
 type consumerLoad struct {
@@ -35,6 +36,7 @@ type consumerLoad struct {
 	limited  bool // it could have got a record, but had window of them
 	calm     int  // records that it has finished since window was too small
 	pace
+	fetcher
 }
 
 const (
@@ -49,7 +51,7 @@ func (c *Consumers) hasRoom(l *consumerLoad, window int) bool {
 	if l.blocked || l.inFlight >= window {
 		return false
 	}
-	if c.Short && l.inFlight >= l.window {
+	if c.Short && l.inFlight >= l.window && !l.fetches {
 		l.limited = true
 		return false
 	}
@@ -99,15 +101,15 @@ func (c *Consumers) Remove(id Consumer) {
 }
 
 // HasRoom reports whether Choose would return a member, or ChooseAlone while suspects wait.
-func (c *Consumers) HasRoom() bool {
+func (c *Consumers) HasRoom(at Partition) bool {
 	if c.Isolating {
-		if _, ok := c.ChooseAlone(); ok {
+		if _, ok := c.ChooseAlone(at); ok {
 			return true
 		}
 	}
 	window := c.Window()
 	for i := range c.all {
-		if c.hasRoom(&c.all[i], window) {
+		if l := &c.all[i]; c.hasRoom(l, window) && l.awaits(at) {
 			return true
 		}
 	}
@@ -121,14 +123,17 @@ func (c *Consumers) CanReceive(id Consumer) bool {
 }
 
 // Choose returns the member with room that has the fewest records in flight. Members with equally many take turns, and with
-// Turns all do.
-func (c *Consumers) Choose() (id Consumer, ok bool) {
+// Turns all do. The member of a run precedes the others, see BeginRun.
+func (c *Consumers) Choose(at Partition) (id Consumer, ok bool) {
+	if c.run.left > 0 && c.continueRun(at) {
+		return c.run.member, true
+	}
 	best := -1
 	window := c.Window()
 	for i := range c.all {
 		n := (c.next + i) % len(c.all)
 		l := &c.all[n]
-		if !c.hasRoom(l, window) || best >= 0 && l.inFlight >= c.all[best].inFlight {
+		if !c.hasRoom(l, window) || best >= 0 && l.inFlight >= c.all[best].inFlight || !l.awaits(at) {
 			continue
 		}
 		best = n

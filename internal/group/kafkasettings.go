@@ -41,10 +41,10 @@ func parseOptional(value string, least, most time.Duration) (_ time.Duration, va
 	return d, err == nil && d >= least && d <= most
 }
 
-func (k KafkaSettings) check(share Share) *errcode.Error {
+func (k KafkaSettings) check(admitsKafka bool) *errcode.Error {
 	switch all := k.InEffect(); {
-	case k != KafkaSettings{} && share != SharePartitions:
-		return errcode.New(errcode.BadSetting, SessionSetting+" and "+HeartbeatSetting+" need share=partitions", "leave them out")
+	case k != KafkaSettings{} && !admitsKafka:
+		return errcode.New(errcode.BadSetting, SessionSetting+" and "+HeartbeatSetting+" need share=partitions or ack=explicit", "leave them out")
 	case all.Session <= all.Heartbeat:
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("the session timeout of %v is not above the heartbeat interval of %v", all.Session, all.Heartbeat),
 			"allow at least three heartbeats in a session")

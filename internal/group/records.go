@@ -68,6 +68,8 @@ const HeldMax = 10_000
 // Records is the state of one partition in a group that shares records. The caller reads the log and sends the records.
 // It has no clock and does no I/O. It is not safe for concurrent use.
 type Records struct {
+	Partition Partition // needed only if members fetch
+
 	rules    Rules
 	members  *Consumers    // counts what each member has in flight
 	position record.Offset // all records below are done
@@ -229,7 +231,7 @@ func (r *Records) Reopen(off record.Offset, key uint64) bool {
 // Again returns the first record that was read earlier and can be delivered now.
 func (r *Records) Again() (off record.Offset, ok bool) {
 	if len(r.suspects) > 0 {
-		if _, ok := r.members.ChooseAlone(); ok {
+		if _, ok := r.members.ChooseAlone(r.Partition); ok {
 			return r.suspects[0], true
 		}
 	}

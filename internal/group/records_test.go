@@ -277,13 +277,13 @@ func TestChooseSpreadsEvenlyAroundBlockedMembers(t *testing.T) {
 	}
 	c.Block(2, true)
 	for range 30 {
-		id, ok := c.Choose()
+		id, ok := c.Choose(AnyPartition)
 		if !ok {
 			t.Fatal("no member has room")
 		}
 		c.Move(id, 1)
 	}
-	if id, ok := c.Choose(); ok {
+	if id, ok := c.Choose(AnyPartition); ok {
 		t.Errorf("member %d has %d of %d records and gets more", id, c.InFlight(id), c.Window())
 	}
 	for id, want := range map[Consumer]int{1: 10, 2: 0, 3: 10, 4: 10} {
@@ -292,7 +292,7 @@ func TestChooseSpreadsEvenlyAroundBlockedMembers(t *testing.T) {
 		}
 	}
 	c.Move(3, -1)
-	if id, _ := c.Choose(); id != 3 {
+	if id, _ := c.Choose(AnyPartition); id != 3 {
 		t.Errorf("member %d is chosen", id)
 	}
 }
@@ -303,8 +303,8 @@ func TestShortWindowFollowsTheMember(t *testing.T) {
 	c := Consumers{InFlightMax: 1000, Short: true}
 	c.Add(1)
 	fill := func() (n int) {
-		for ; c.HasRoom(); n++ {
-			id, _ := c.Choose()
+		for ; c.HasRoom(AnyPartition); n++ {
+			id, _ := c.Choose(AnyPartition)
 			c.Move(id, 1)
 		}
 		return n

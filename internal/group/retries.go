@@ -40,7 +40,7 @@ func (r *Records) Retried(all bool) map[record.Offset]Retry {
 		switch {
 		case o.state == Delayed:
 			one.Until = r.members.timeline.timeAt(o.due)
-		case o.state == InFlight && !r.stopping:
+		case o.state == InFlight && (!r.stopping || r.members.isFetcher(o.consumer)):
 			one.Attempts--
 		}
 		if one.Attempts > 0 {
@@ -59,7 +59,7 @@ func (r *Records) Retries() map[record.Offset]Retry {
 }
 
 // CountInFlight makes Retried count the deliveries in flight, too, from now on. Call it before a planned stop. At other
-// times it would cost an entry for each delivery.
+// times it would cost an entry for each delivery. Deliveries to fetchers are never counted.
 func (r *Records) CountInFlight() {
 	if r.rules.Explicit {
 		r.stopping = true

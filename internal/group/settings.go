@@ -230,20 +230,20 @@ func (s *Settings) Check() *errcode.Error {
 			return errcode.New(errcode.BadSetting, key+" needs ack=explicit", "add ack=explicit, or leave it out")
 		}
 	}
-	return s.Kafka.check(s.Share)
+	return s.Kafka.check(s.Share == SharePartitions || s.Records.Explicit)
 }
 
 // CheckFor returns an error if settings contradict each other, or if a group of this name cannot have them.
 func (s *Settings) CheckFor(name string) *errcode.Error {
 	pattern, _, scoped := strings.Cut(name, ":")
 	switch letters := s.Records.DeadLetter; {
-	case s.Share == ShareRecords && !scoped:
+	case s.Share == ShareRecords && !scoped && !s.Records.Explicit:
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("group %s cannot have share=records: no SUB could join it", name),
-			"name it <topic>:<queue>, such as orders:workers")
-	case s.Records.Explicit && !scoped:
+			"name it <topic>:<queue>, such as orders:workers, or add ack=explicit for Kafka's share consumers")
+	case s.Share == SharePartitions && s.Records.Explicit && !scoped:
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("group %s cannot have ack=explicit: no SUB could join it, and JOIN uses COMMIT", name),
 			"name it <topic>:<queue>, such as orders:workers, or leave ack out")
-	case letters != "" && pattern == letters:
+	case letters != "" && scoped && pattern == letters:
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("group %s reads the topic %s itself", name, letters), "choose another dead-letter topic")
 	}
 	return s.Check()
@@ -251,9 +251,11 @@ func (s *Settings) CheckFor(name string) *errcode.Error {
 
 // ErrShareRecords returns the answer to a JOIN of a group whose members share records.
 func ErrShareRecords(name string) *errcode.Error {
-	pattern, queue, _ := strings.Cut(name, ":")
-	return errcode.New(errcode.BadSetting, fmt.Sprintf("group %s has share=records", name),
-		fmt.Sprintf("use SUB %s %s <sid>, or JOIN another group", pattern, queue))
+	advice := "use a Kafka share consumer, or JOIN another group"
+	if pattern, queue, scoped := strings.Cut(name, ":"); scoped {
+		advice = fmt.Sprintf("use SUB %s %s <sid>, or JOIN another group", pattern, queue)
+	}
+	return errcode.New(errcode.BadSetting, fmt.Sprintf("group %s has share=records", name), advice)
 }
 
 // Rules returns how records are delivered. If members share partitions, records are not delivered again to the same member

@@ -92,10 +92,10 @@ func (c *Consumers) allows(l *consumerLoad) bool {
 }
 
 // ChooseAlone returns a member that can get a suspect.
-func (c *Consumers) ChooseAlone() (id Consumer, ok bool) {
+func (c *Consumers) ChooseAlone(at Partition) (id Consumer, ok bool) {
 	window := c.Window()
 	for i := range c.all {
-		if l := &c.all[i]; !l.blocked && l.inFlight < window && (!l.paced || l.ahead() == 0 && c.isTrusted(l)) {
+		if l := &c.all[i]; !l.blocked && l.inFlight < window && l.awaits(at) && (!l.paced || l.ahead() == 0 && c.isTrusted(l)) {
 			return l.id, true
 		}
 	}

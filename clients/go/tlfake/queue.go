@@ -206,7 +206,7 @@ func (g *consumers) selects(l *log, r *record.Record) bool {
 // send sends a record to a member. It returns false if none has room.
 func (g *consumers) send(at spot, p *queuePart, r *record.Record, now time.Time) bool {
 	q := &g.queue
-	number, ok := q.members.Choose()
+	number, ok := q.members.Choose(group.AnyPartition)
 	if !g.sharesRecords() {
 		owner := q.subs[p.owner]
 		if ok = owner != nil && q.members.CanReceive(owner.number); ok {

@@ -84,7 +84,7 @@ func (g *Group) NeedsLevel8() bool {
 	return g.Settings[group.SessionSetting] != "" || g.Settings[group.HeartbeatSetting] != ""
 }
 
-// NeedsLevel9 reports whether earlier versions would ignore the priority policy of a consumer.
+// NeedsLevel9 reports whether earlier versions would ignore the priority policy of a consumer, or misread a share group.
 func (g *Group) NeedsLevel9() bool {
 	var consumer struct {
 		Config struct {
@@ -92,7 +92,7 @@ func (g *Group) NeedsLevel9() bool {
 		} `json:"config"`
 	}
 	_ = json.Unmarshal(g.Consumer, &consumer) // most groups have none
-	return consumer.Config.Policy != ""
+	return consumer.Config.Policy != "" || group.IsShareGroupOnly(g.Name, g.Settings)
 }
 
 // VoidUnknownSchedules turns the schedules of a run from an earlier CLI into plain messages, and reports whether there

@@ -364,7 +364,7 @@ func (n *Node) serve(r *peer.Request) {
 	case peer.KindCall:
 		n.tasks.Go(func() {
 			defer r.Free()
-			r.Answer(n.answerCommand(r.Body))
+			r.Answer(n.answerCommand(r.Body)...)
 		})
 	case peer.KindAppend, peer.KindRead, peer.KindState, peer.KindSince, peer.KindFollow, peer.KindTrim, peer.KindAsk:
 		n.own.Serve(r)

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -24,7 +25,8 @@ type outcome struct {
 // commandTime limits the work for a command of another broker.
 const commandTime = 30 * time.Second
 
-func (n *Node) answerCommand(body []byte) []byte {
+// answerCommand returns the parts of the answer.
+func (n *Node) answerCommand(body []byte) [][]byte {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTime)
 	defer cancel()
 	result, err := n.broker.Peers().Calls().HandleCommand(ctx, body)
@@ -39,8 +41,14 @@ func (n *Node) answerCommand(body []byte) []byte {
 		return nil
 	}
 	text, _ := json.Marshal(o) // texts and numbers: this cannot fail
-	return text
+	if attached, ok := o.Result.(call.Attached); ok {
+		return append([][]byte{text, lineFeed}, attached.Attachment()...)
+	}
+	return [][]byte{text}
 }
+
+// lineFeed ends the JSON of an answer with an attachment. json.Marshal never writes that byte.
+var lineFeed = []byte("\n")
 
 // connectTime is how long a command waits for the connection to another broker, which may just be starting.
 const connectTime = 3 * time.Second
@@ -75,7 +83,12 @@ func (n *Node) Ask(ctx context.Context, id int32, command []byte, result any) er
 		return nil
 	}
 	f := outcome{Result: result}
-	if err := json.Unmarshal(m.Body, &f); err != nil {
+	text, attachment, _ := bytes.Cut(m.Body, lineFeed)
+	err = json.Unmarshal(text, &f)
+	if to, ok := result.(call.Attacher); ok && err == nil {
+		err = to.Attach(bytes.Clone(attachment))
+	}
+	if err != nil {
 		return fmt.Errorf("the answer of broker %d cannot be read: %w", id, err)
 	}
 	if f.Code == "" {

@@ -181,7 +181,7 @@ type openings struct {
 }
 
 func (s *sender) openingsLocked(p *sharedPartition) openings {
-	o := openings{save: !s.saving.due.IsZero(), room: s.members.HasRoom()}
+	o := openings{save: !s.saving.due.IsZero(), room: s.members.HasRoom(group.AnyPartition)}
 	if p != nil {
 		_, o.again = p.records.Again()
 		o.full = p.records.Full() || s.isFullLocked()

@@ -46,9 +46,9 @@ type Partition interface {
 	PositionsOf(ctx context.Context, group string) ([]group.StoredPosition, *errcode.Error)
 	// ReadersChange calls the method of the coordinator that runs the topic's stream.
 	ReadersChange(ctx context.Context, topic string, patterns []string) *errcode.Error
-	// CheckLetters returns an error if the owner of a group may not store its dead letters in a topic. With alters, it
-	// must also be allowed to change the topic.
-	CheckLetters(owner, group, topic string, alters bool) *errcode.Error
+	// CheckLetters returns an error if the owner of a group may not store dead letters from these topics or patterns in a
+	// topic. With alters, it must also be allowed to change the topic.
+	CheckLetters(owner string, sources []string, topic string, alters bool) *errcode.Error
 }
 
 // Coordinator runs the groups of one coordinator partition, for one term. Its methods are the requests about groups. It

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -95,7 +96,7 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	}
 	g.mu.Unlock()
 	if fault == nil {
-		fault = c.env.prepareSettings(set.Text())
+		fault = c.env.prepareSettings(name, set.Text())
 	}
 	if fault != nil {
 		return fault
@@ -147,6 +148,9 @@ func (g *Group) checkAlterLocked(set *group.Settings) *errcode.Error {
 	}
 	if now := &g.set.Records; len(g.native.members) > 0 && (set.Records.Explicit != now.Explicit || set.Records.KeyOrder != now.KeyOrder) {
 		return errcode.New(errcode.GroupActive, fmt.Sprintf("ack and order cannot be altered while group %s has members", g.meta.Name), "stop them first")
+	}
+	if letters := set.Records.DeadLetter; letters != g.set.Records.DeadLetter && slices.Contains(g.sourcesLocked(), letters) {
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("group %s reads the topic %s itself", g.meta.Name, letters), "choose another dead-letter topic")
 	}
 	return set.CheckFor(g.meta.Name)
 }

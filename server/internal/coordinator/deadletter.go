@@ -189,8 +189,9 @@ func (dl *deadLetters) boxLocked() deadletter.Box {
 	g := dl.group
 	box := deadletter.Box{Broker: g.env.broker, Logger: g.env.log, Group: g.meta.Name, Topic: g.set.Records.DeadLetter, Ends: dl.redriven}
 	owner := g.meta.Owner
+	sources := g.sourcesLocked()
 	box.Check = func(alters bool) *errcode.Error {
-		return g.env.partition.CheckLetters(owner, box.Group, box.Topic, alters)
+		return g.env.partition.CheckLetters(owner, sources, box.Topic, alters)
 	}
 	for _, p := range dl.parts.list {
 		if p.name.ID == 0 {
@@ -198,6 +199,18 @@ func (dl *deadLetters) boxLocked() deadletter.Box {
 		}
 	}
 	return box
+}
+
+// sourcesLocked returns the pattern in the group's name, or else the topics in which the group has positions.
+func (g *groupCore) sourcesLocked() (all []string) {
+	if pattern, isFixed := g.progress.fixedPattern(); isFixed {
+		return []string{pattern}
+	}
+	for at := range g.state.Partitions() {
+		all = append(all, at.Topic)
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
 }
 
 // followTopicLocked updates the ends after the topic with the letters was deleted or restored. Redriven records that

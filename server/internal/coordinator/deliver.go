@@ -42,7 +42,7 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition, turns *tier.Tu
 	}
 	begin := time.Now()
 	now := begin
-	for range roundRecords {
+	for n := 0; n < roundRecords || s.members.IsInRun(p.name); n++ {
 		from, at, ok := s.nextLocked(p)
 		if !ok || p.removed || ctx.Err() != nil {
 			return
@@ -284,7 +284,10 @@ func (s *sender) sendLocked(p *sharedPartition, from *source.Source, now time.Ti
 			return false
 		}
 		m := s.consumers[id]
-		s.out = Delivery{Log: p.log, Offset: from.Offset, Record: &from.Record, Reply: s.subjectLocked(p, from), sender: s, part: p, from: from}
+		s.out = Delivery{Log: p.log, Offset: from.Offset, Record: &from.Record, sender: s, part: p, from: from}
+		if !m.isShareSession {
+			s.out.Reply = s.subjectLocked(p, from)
+		}
 		s.out.Number = s.replies.delivered + 1
 		s.out.Generation = p.stamp
 		s.out.Explicit = s.group.set.Records.Explicit

@@ -49,11 +49,11 @@ func (toAnyMember) seekLocked(s *sender, at group.Partition) {
 	s.moveLocked(at)
 }
 
-func (toAnyMember) isFullLocked(s *sender) bool { return !s.members.HasRoom() }
+func (toAnyMember) isFullLocked(s *sender) bool { return !s.members.HasRoom(group.AnyPartition) }
 
 func (toAnyMember) chooseLocked(s *sender, p *sharedPartition, off record.Offset) (group.Consumer, bool) {
 	if p.records.IsSuspect(off) {
-		return s.members.ChooseAlone()
+		return s.members.ChooseAlone(p.name)
 	}
-	return s.members.Choose()
+	return s.members.Choose(p.name)
 }

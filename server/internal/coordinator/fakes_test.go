@@ -155,9 +155,9 @@ type fakePartition struct {
 	readersFault *errcode.Error
 }
 
-func (*fakePartition) Claim(context.Context, string) *errcode.Error       { return nil }
-func (*fakePartition) Announce(context.Context) *errcode.Error            { return nil }
-func (*fakePartition) CheckLetters(_, _, _ string, _ bool) *errcode.Error { return errRefused }
+func (*fakePartition) Claim(context.Context, string) *errcode.Error               { return nil }
+func (*fakePartition) Announce(context.Context) *errcode.Error                    { return nil }
+func (*fakePartition) CheckLetters(string, []string, string, bool) *errcode.Error { return errRefused }
 func (p *fakePartition) ReadersChange(context.Context, string, []string) *errcode.Error {
 	return p.readersFault
 }

@@ -24,12 +24,13 @@ func (c *Coordinator) DeletePositions(ctx context.Context, name, topic string) *
 	g.mu.Lock()
 	positions := g.state.Positions()
 	i := slices.IndexFunc(positions, func(p group.StoredPosition) bool { return p.Topic == topic })
+	_, isFixed := g.progress.fixedPattern()
 	switch {
 	case g.isFrozenLocked():
 		fault = g.checkFrozenLocked()
 	case i < 0:
 		fault = errcode.New(errcode.UnknownTopic, fmt.Sprintf("group %s has no committed offset in topic %.64s", name, topic), "GROUP LAG shows its topics")
-	case g.sharesRecords():
+	case isFixed:
 		fault = errcode.New(errcode.BadArgs, fmt.Sprintf("all members of group %s read topic %s", name, topic), "GROUP SEEK resets its offsets")
 	case g.kinds.currentLocked().subscribesLocked(topic):
 		fault = errcode.New(errcode.GroupActive, fmt.Sprintf("a member of group %s reads topic %s", name, topic), "stop it first")
@@ -46,14 +47,32 @@ func (c *Coordinator) DeletePositions(ctx context.Context, name, topic string) *
 			removed = append(removed, p.Position)
 		}
 	}
-	change := g.positions.newCommitLocked(nil, removed)
+	stored := make(chan *errcode.Error, 1)
+	done := func(err *errcode.Error) { stored <- err }
+	if g.sharesRecords() { // a failure must not bring the positions back without their acknowledgements
+		g.delivery.forgetLocked(topicRef{topic, positions[i].TopicID})
+		done = g.holdAndReportLocked(done)
+	} else {
+		done = g.positions.trackLocked(g.positions.newCommitLocked(nil, removed), done)
+	}
 	_, _ = g.state.Step(time.Now(), group.Forget{Topic: topic, TopicID: positions[i].TopicID}) // the snapshot stores it
 	g.positions.changed = true
 	g.scheduleLocked(0) // it may expire now
-	stored := make(chan *errcode.Error, 1)
-	g.snapshotLocked(g.positions.trackLocked(change, func(err *errcode.Error) { stored <- err }))
+	g.snapshotLocked(done)
 	g.mu.Unlock()
 	return <-stored
+}
+
+// holdAndReportLocked returns the callback for a snapshot that stays in effect after a failure, and is then stored again.
+func (g *Group) holdAndReportLocked(done func(*errcode.Error)) func(*errcode.Error) {
+	release := g.positions.holdLocked()
+	return func(err *errcode.Error) {
+		release(err)
+		if err != nil {
+			err = errcode.Wrap(errcode.StorageUnknown, err, "the offsets were deleted, but a restart may undo that: "+err.What, "check with GROUP LAG")
+		}
+		done(err)
+	}
 }
 
 func (g *Group) forget(ref topicRef) {

@@ -136,6 +136,8 @@ type KafkaGroup struct {
 	State classicgroup.State
 	classicgroup.Record
 	ConsumerState string // empty unless it is also a ConsumerGroup
+	ShareState    string // empty unless share consumers can join it
+	IsQueue       bool   // it is no share group in the first place, although it may have a ShareState
 }
 
 // ListKafka describes all groups without their members. It reads no log.
@@ -174,6 +176,10 @@ func (g *Group) describeKafka(withMembers bool) KafkaGroup {
 	if g.native.kafka.isConsumerType {
 		d.Type = classicgroup.Consumer
 		d.ConsumerState = g.native.consumerStateLocked()
+	}
+	if g.checkShareLocked() == nil {
+		d.ShareState = g.shareStateLocked()
+		d.IsQueue = !g.isForShareConsumersLocked()
 	}
 	return d
 }

@@ -3,6 +3,8 @@ package coordinator
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"maps"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -11,37 +13,81 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
-// ConfigureKafka applies changes with the keys of group.KafkaSettings, and returns the result. Kafka's tools configure a
-// group before it has members, so a missing group has the defaults, and another value creates it.
-func (c *Coordinator) ConfigureKafka(ctx context.Context, name string, changes request.Settings, dryRun bool) (group.KafkaSettings, *errcode.Error) {
-	change := func(s *group.Settings) *errcode.Error { return cmp.Or(changes.Apply(s.Set), s.Check()) }
+// KafkaChange is a change of a group's settings by one of Kafka's tools.
+type KafkaChange struct {
+	Name    string           `json:"name"`
+	Changes request.Settings `json:"changes,omitempty"`
+	DryRun  bool             `json:"dry_run,omitempty"`
+	IsShare bool             `json:"share,omitempty"` // the changes are meant for a share group
+	Owner   string           `json:"owner,omitempty"` // set with the topic for dead letters
+}
+
+// KafkaConfigured is the result of a KafkaChange.
+type KafkaConfigured struct {
+	group.KafkaSettings
+	Settings map[string]string `json:"settings,omitempty"` // all; nil if the group does not exist, and from earlier versions
+}
+
+// ConfigureKafka applies a change, and returns the result. Kafka's tools configure a group before it has members, so a
+// missing group has the defaults, and another value creates it.
+func (c *Coordinator) ConfigureKafka(ctx context.Context, r KafkaChange) (result KafkaConfigured, _ *errcode.Error) {
+	change := func(s *group.Settings) *errcode.Error { return cmp.Or(r.Changes.Apply(s.Set), s.CheckFor(r.Name)) }
 	set := group.DefaultSettings()
-	g, err := c.groups.lookup(ctx, name)
+	if r.IsShare {
+		set = group.ShareSettings()
+	}
+	g, err := c.groups.lookup(ctx, r.Name)
 	if err == nil {
 		g.mu.Lock()
 		set = g.set
+		result = KafkaConfigured{set.Kafka, set.Text()}
+		if r.IsShare {
+			err = g.checkShareLocked()
+		}
 		g.mu.Unlock()
-	} else if err.Code != errcode.UnknownGroup {
-		return set.Kafka, err
+	} else if err.Code == errcode.UnknownGroup {
+		err = nil
 	}
-	before := set.Kafka
-	if err := change(&set); err != nil || dryRun || set.Kafka == before {
-		return set.Kafka, err
+	if err != nil || len(r.Changes) == 0 {
+		return result, err
 	}
-	_, created, err := c.groups.ensure(ctx, catalog.Group{Name: name, Settings: set.Text()})
+	before := set
+	err = cmp.Or(change(&set), c.checkNoLettersWait(ctx, r.Name, before.Records.DeadLetter, set.Records.DeadLetter))
+	result.KafkaSettings = set.Kafka
+	if err != nil || r.DryRun || maps.Equal(set.Text(), before.Text()) && r.Owner == "" {
+		return result, err
+	}
+	_, created, err := c.groups.ensure(ctx, catalog.Group{Name: r.Name, Settings: set.Text(), Owner: r.Owner})
 	if err == nil && !created {
-		err = c.Alter(ctx, name, "", change)
+		err = c.Alter(ctx, r.Name, r.Owner, change)
 	}
-	return set.Kafka, err
+	return result, err
+}
+
+// checkNoLettersWait refuses another topic for dead letters while some wait, because a redrive reads only one topic.
+func (c *Coordinator) checkNoLettersWait(ctx context.Context, name, before, after string) *errcode.Error {
+	if before == "" || after == "" || before == after {
+		return nil
+	}
+	left, err := c.Redrive(ctx, name, true, func(_, _ string) bool { return true })
+	if err != nil || left.Records+left.Deleted == 0 {
+		return err
+	}
+	return errcode.New(errcode.BadSetting, fmt.Sprintf("dead letters of group %s wait in its present topic", name),
+		"deliver them first with trunkline group redrive, or leave them there by first deleting the configuration")
 }
 
 // prepareSettings is called before the settings of a group are stored.
-func (env *environment) prepareSettings(texts map[string]string) *errcode.Error {
-	if texts[group.SessionSetting] != "" || texts[group.HeartbeatSetting] != "" {
-		return env.broker.Levels().Prepare(broker.Level8, "a session timeout or heartbeat interval of a group")
+func (env *environment) prepareSettings(name string, texts map[string]string) *errcode.Error {
+	var fault *errcode.Error
+	switch {
+	case group.IsShareGroupOnly(name, texts):
+		fault = env.broker.Levels().Prepare(broker.Level9, ShareFeature)
+	case texts[group.SessionSetting] != "" || texts[group.HeartbeatSetting] != "":
+		fault = env.broker.Levels().Prepare(broker.Level8, "a session timeout or heartbeat interval of a group")
 	}
-	if texts["dead_letter"] != "" { // only for groups that share records, which have neither
-		return env.broker.Seals().PrepareLetters()
+	if fault == nil && texts["dead_letter"] != "" {
+		fault = env.broker.Seals().PrepareLetters()
 	}
-	return nil
+	return fault
 }

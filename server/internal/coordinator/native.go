@@ -29,7 +29,7 @@ type Member interface {
 }
 
 // nativeMembers is the memberKind whose partitions the server assigns. Clients that have sent JOIN and queue
-// subscriptions are each a Member. With share=partitions they divide the partitions among each other and the members
+// subscriptions are each a Member, and so are Kafka's share consumers. With share=partitions they divide the partitions among each other and the members
 // with Kafka's consumer protocol. The group's lock guards it.
 type nativeMembers struct {
 	group    *groupCore
@@ -221,6 +221,9 @@ func (n *nativeMembers) listLocked() []answer.MemberInfo {
 		if m, ok := n.members[id].(*Consumer); ok {
 			one.InFlight = m.sender.members.InFlight(m.id)
 			one.LastCommit = m.sender.members.FinishedAt(m.id)
+		}
+		if m, ok := n.members[id].(*shareMember); ok {
+			one.InFlight, one.LastCommit = m.sessions.progressOfLocked(id)
 		}
 		if s := n.kafka.sessions[id]; s != nil {
 			one.LastCommit = s.committed.UTC().Truncate(time.Millisecond)

@@ -33,6 +33,7 @@ type sharedPartition struct {
 	pausedUntil time.Time // the log cannot be read, or the owner has asked for a pause
 	owner       *Consumer // with share=partitions
 	revoked     bool      // the owner gets no more records
+	fetchedAt   uint64    // number of its newest delivery to a share session
 
 	fresh, again source.Source // used by the goroutine
 }
@@ -80,8 +81,14 @@ func (s *sender) newPartition(from group.StoredPosition, done group.Ranges) *sha
 	return &sharedPartition{
 		name: from.Partition, topicID: from.TopicID, skipped: from.Skipped,
 		stored:  storedProgress{next: from.Next, done: slices.Clone(done)},
-		records: group.NewRecords(s.group.set.Rules(), &s.members, from.Next, done),
+		records: s.newRecords(from.Partition, from.Next, done),
 	}
+}
+
+func (s *sender) newRecords(at group.Partition, position record.Offset, done group.Ranges) *group.Records {
+	r := group.NewRecords(s.group.set.Rules(), &s.members, position, done)
+	r.Partition = at
+	return r
 }
 
 // moveLocked makes the group continue at the position that its state has for a partition.
@@ -130,7 +137,7 @@ func (s *sender) renewLocked(p *sharedPartition, position record.Offset, done gr
 	p.records.Abandon()
 	copies := p.records.Copies()
 	reserved := p.records.Reservations()
-	p.records = group.NewRecords(s.group.set.Rules(), &s.members, position, done)
+	p.records = s.newRecords(p.name, position, done)
 	p.records.SetCopies(copies)
 	for off, holder := range reserved {
 		p.records.Reserve(off, holder)

@@ -206,7 +206,7 @@ func (r *registry) register(ctx context.Context, meta catalog.Group) (catalog.Gr
 		fault = r.env.broker.Levels().Prepare(broker.KafkaLevel, "group "+meta.Name)
 	}
 	if fault == nil {
-		fault = r.env.prepareSettings(meta.Settings)
+		fault = r.env.prepareSettings(meta.Name, meta.Settings)
 	}
 	if fault == nil && group.IsLong(meta.Name) {
 		fault = r.env.broker.Levels().Prepare(broker.Level7, "a group with such a long name")

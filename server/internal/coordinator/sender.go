@@ -40,6 +40,7 @@ type sender struct {
 	delays   map[entry.LogID]time.Time // with share=partitions: ends of the pauses after -NAK, also for later owners
 
 	api     apiConsumer
+	shares  shareSessions
 	letters deadLetters
 	saving  saving
 	replies replies
@@ -82,6 +83,7 @@ func newSender(core *groupCore, positions *positionSet, topics *topicSet, native
 		replies:   replies{streams: make(map[string]string)},
 	}
 	s.letters = deadLetters{group: core, parts: &s.parts, progress: s, box: semaphore.NewWeighted(1)}
+	s.shares.sender = s
 	s.setMembers()
 	return s
 }
@@ -197,6 +199,7 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 	defer g.mu.Unlock()
 	now := time.Now()
 	s.parts.releaseReplaced()
+	s.shares.endRoundLocked()
 	for _, m := range s.consumers {
 		if m.waiter != nil {
 			m.waiter.Begin()
@@ -252,7 +255,7 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 		s.watchLocked(p)
 		_, _, ok := s.nextLocked(p)
 		idle = idle && !ok
-		canSend := ok && ready && room && s.ownerHasRoomLocked(p)
+		canSend := ok && ready && room && s.ownerHasRoomLocked(p) && s.shares.isAwaitedLocked(p)
 		if canSend {
 			switch {
 			case now.Before(s.api.pauseEnd):
@@ -264,6 +267,7 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 			}
 		}
 	}
+	earlier(s.shares.beginRoundLocked(now, work))
 	if idle {
 		for _, m := range s.consumers {
 			if m.waiter != nil {
@@ -305,6 +309,7 @@ func (s *sender) updateLocked(now time.Time) (next time.Time) {
 func (s *sender) checkLocked(now time.Time) {
 	s.checkAt = now.Add(checkEvery)
 	s.members.Tick(now)
+	s.shares.checkLocked(now)
 	for _, m := range s.consumers {
 		if silent := m.receiver.Silent(now); silent != m.silent {
 			m.silent = silent
@@ -335,4 +340,5 @@ func (s *sender) retireLocked() {
 		m.finished.Store(true)
 	}
 	clear(s.consumers)
+	clear(s.shares.byID)
 }

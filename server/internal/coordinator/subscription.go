@@ -12,13 +12,16 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 )
 
-// Consumer is the membership of a queue subscription.
+// Consumer is the membership of a queue subscription. A share session also gets its records through one.
 type Consumer struct {
 	sender   *sender
 	id       group.Consumer
 	memberID string
 	receiver Receiver
-	waiter   Waiter       // the same; nil: the receiver is no Waiter
+	waiter   Waiter // the same; nil: the receiver is no Waiter
+
+	isShareSession bool
+
 	accepted atomic.Int64 // records that the socket has accepted, and that are still in sent
 	ready    atomic.Bool  // Progress was called
 	finished atomic.Bool  // see Finished

@@ -172,13 +172,16 @@ func (recordProgress) staysWithinLogs(*entry.State) bool { return true }
 // The sender follows truncations itself, because it must also correct the state of single records.
 func (recordProgress) followTruncationLocked(group.Partition) {}
 
-// All members have the same pattern, so a new member adds no topics.
-func (rp recordProgress) hasAllOldTopicsLocked() bool { return rp.sender.group.state.HasBegun() }
+// If all members have the same pattern, a new member adds no topics.
+func (rp recordProgress) hasAllOldTopicsLocked() bool {
+	_, isFixed := rp.fixedPattern()
+	return isFixed && rp.sender.group.state.HasBegun()
+}
 
 // The sender compares the position when it opens the log.
 func (recordProgress) checkRestoredLocked(*broker.Topic, group.Partition) bool { return true }
 
-// Subscribe has refreshed the log.
+// Subscribe or ShareHeartbeat has refreshed the log.
 func (recordProgress) needsRefreshLocked(string, *commitlog.Partition) bool { return false }
 
 func (recordProgress) isAssignedLocked() bool { return true }

@@ -84,7 +84,11 @@ const deadLetterKey = "dead_letter"
 
 // AuthorizeLetters checks the topic for the dead letters of a group, which may be empty.
 func (c *Caller) AuthorizeLetters(group, topic string) *errcode.Error {
-	return c.svc.checkLetters(c.Authorize, group, topic)
+	var sources []string // those of a group without a pattern are checked when its letters are stored
+	if pattern, _, scoped := strings.Cut(group, ":"); scoped {
+		sources = []string{pattern}
+	}
+	return c.svc.checkLetters(c.Authorize, sources, topic)
 }
 
 // AuthorizeNewLetters works like AuthorizeLetters for a new setting, which may raise the retention of the topic.
@@ -93,7 +97,10 @@ func (c *Caller) AuthorizeNewLetters(group, topic string) *errcode.Error {
 		return err
 	}
 	box := deadletter.Box{Broker: c.broker, Topic: topic}
-	pattern, _, _ := strings.Cut(group, ":")
+	pattern, _, scoped := strings.Cut(group, ":")
+	if !scoped {
+		return nil
+	}
 	for _, t := range c.broker.Topics().Matching(pattern) {
 		box.Sources = append(box.Sources, t.Meta.Name)
 	}
@@ -107,24 +114,25 @@ func (c *Caller) AuthorizeNewLetters(group, topic string) *errcode.Error {
 }
 
 // letterRefusal implements roster.LetterCheck.
-func (s *Service) letterRefusal(owner, group, topic string, alters bool) *errcode.Error {
+func (s *Service) letterRefusal(owner string, sources []string, topic string, alters bool) *errcode.Error {
 	check := s.NewCaller(s.ActingUser(owner)).refusal
-	if err := s.checkLetters(check, group, topic); err != nil || !alters {
+	if err := s.checkLetters(check, sources, topic); err != nil || !alters {
 		return err
 	}
 	return check(Alter, Topic(topic))
 }
 
-func (s *Service) checkLetters(check func(Action, ...Resource) *errcode.Error, group, topic string) *errcode.Error {
+func (s *Service) checkLetters(check func(Action, ...Resource) *errcode.Error, sources []string, topic string) *errcode.Error {
 	if topic == "" {
 		return nil
 	}
-	pattern, _, _ := strings.Cut(group, ":")
-	t := s.opt.Broker.Topics().Lookup([]byte(topic))
-	err := check(Consume, Topic(pattern))
-	if err == nil {
-		err = check(Produce, written(topic, t)...)
+	for _, source := range sources {
+		if err := check(Consume, Topic(source)); err != nil {
+			return err
+		}
 	}
+	t := s.opt.Broker.Topics().Lookup([]byte(topic))
+	err := check(Produce, written(topic, t)...)
 	if err == nil && t == nil {
 		err = check(Create, Topic(topic))
 	}

@@ -38,12 +38,21 @@ const regexBytesMax = 4096
 
 // ConsumerHeartbeat adds, renews or removes a member, and returns its partitions.
 func (c *Client) ConsumerHeartbeat(ctx context.Context, name string, r Heartbeat) (HeartbeatAnswer, *errcode.Error) {
-	at, err := c.coordinating(ctx, Consume, name)
-	if err == nil {
-		err = checkHeartbeat(&r)
-	}
+	at, err := c.admitHeartbeat(ctx, name, &r)
 	if err != nil {
 		return HeartbeatAnswer{}, err
+	}
+	return at.ConsumerHeartbeat(ctx, name, r, subscriber{c.svc})
+}
+
+// admitHeartbeat authorises, checks and completes a heartbeat, and returns the coordinator of its group.
+func (c *Client) admitHeartbeat(ctx context.Context, name string, r *Heartbeat) (*coordinator.Coordinator, *errcode.Error) {
+	at, err := c.coordinating(ctx, Consume, name)
+	if err == nil {
+		err = checkHeartbeat(r)
+	}
+	if err != nil {
+		return nil, err
 	}
 	r.User = c.Reference()
 	p := &r.Profile
@@ -58,10 +67,10 @@ func (c *Client) ConsumerHeartbeat(ctx context.Context, name string, r Heartbeat
 			continue
 		}
 		if err := c.Authorize(Consume, Topic(topic)); err != nil {
-			return HeartbeatAnswer{}, errcode.Wrap(err.Code, ErrTopicDenied, err.What, err.Hint)
+			return nil, errcode.Wrap(err.Code, ErrTopicDenied, err.What, err.Hint)
 		}
 	}
-	return at.ConsumerHeartbeat(ctx, name, r, subscriber{c.svc})
+	return at, nil
 }
 
 func checkHeartbeat(r *Heartbeat) *errcode.Error {
@@ -164,6 +173,11 @@ func (c *Client) DescribeConsumerGroup(ctx context.Context, name string) (Consum
 		return ConsumerGroup{}, err
 	}
 	d, err := at.DescribeConsumerGroup(ctx, name)
+	c.concealSubscriptions(&d)
+	return d, err
+}
+
+func (c *Client) concealSubscriptions(d *ConsumerGroup) {
 	isHidden := func(t group.TopicPartitions) bool { return c.isHidden(t.Name) }
 	for i := range d.Members {
 		m := &d.Members[i]
@@ -171,5 +185,4 @@ func (c *Client) DescribeConsumerGroup(ctx context.Context, name string) (Consum
 		m.Assignment = slices.DeleteFunc(m.Assignment, isHidden)
 		m.Target = slices.DeleteFunc(m.Target, isHidden)
 	}
-	return d, err
 }

@@ -115,4 +115,16 @@ type (
 		Name    string
 		Offsets []Offset // each one that stays gets an Err
 	}
+	// AlterShareOffsets sets start offsets of a share group without members that this broker runs.
+	AlterShareOffsets struct {
+		request.Returns[request.Name]
+		Name    string
+		Offsets []Offset // each one that is refused gets an Err
+	}
+	// DeleteShareOffsets removes the start offsets of such a group in some topics.
+	DeleteShareOffsets struct {
+		request.Returns[request.Name]
+		Name   string
+		Topics []Offset // with only a topic; each one that is refused gets an Err
+	}
 )

@@ -248,9 +248,9 @@ func (a Admin) kafkaOperation(r request.Admin) *operation {
 	case TopicConfigs:
 		return query(r, topicAdmin(a).topicConfigs, permission{access.KafkaDescribeConfigs, Topic(r.Name)})
 	case AlterGroupConfigs:
-		return change(r, named(r.Name, a.svc.alterGroupConfigs), permission{access.KafkaAlterConfigs, Group(r.Name)}).unlessDryRun(r.DryRun)
+		return change(r, named(r.Name, groupAdmin(a).alterGroupConfigs), permission{access.KafkaAlterConfigs, Group(r.Name)}).unlessDryRun(r.DryRun)
 	case GroupConfigs:
-		return query(r, a.svc.groupConfigs, permission{access.KafkaDescribeConfigs, Group(r.Name)})
+		return query(r, groupAdmin(a).groupConfigs, permission{access.KafkaDescribeConfigs, Group(r.Name)})
 	case DeleteRecords:
 		return change(r, topicAdmin(a).deleteRecords, permission{Delete, Topic(r.Name)})
 	case BrokerConfigs:
@@ -275,6 +275,10 @@ func (a Admin) kafkaOperation(r request.Admin) *operation {
 		return change(r, named(r.Name, groupAdmin(a).deleteKafkaGroup), checkedByHandler)
 	case DeleteOffsets:
 		return change(r, groupAdmin(a).deleteOffsets, checkedByHandler)
+	case AlterShareOffsets:
+		return change(r, named(r.Name, groupAdmin(a).alterShareOffsets), checkedByHandler)
+	case DeleteShareOffsets:
+		return change(r, named(r.Name, groupAdmin(a).deleteShareOffsets), checkedByHandler)
 	}
 	return nil
 }

@@ -53,6 +53,7 @@ func (r *Roster) registerCalls() {
 		callFenced.handler(r),
 		callLinks.handler(r),
 		callConfigure.handler(r),
+		callShare.handler(r),
 	)
 }
 

@@ -3,27 +3,24 @@ package roster
 import (
 	"context"
 
-	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 )
 
-var callConfigure = newCall("configure", func(ctx context.Context, _ *Roster, c *term, a configureArgs) (group.KafkaSettings, *errcode.Error) {
-	return c.ConfigureKafka(ctx, a.Name, a.Changes, a.DryRun)
+var callConfigure = newCall("configure", func(ctx context.Context, _ *Roster, c *term, a configureArgs) (coordinator.KafkaConfigured, *errcode.Error) {
+	return c.ConfigureKafka(ctx, a.KafkaChange)
 })
 
 type configureArgs struct {
 	target
-	Name    string           `json:"name"`
-	Changes request.Settings `json:"changes,omitempty"`
-	DryRun  bool             `json:"dry_run,omitempty"`
+	coordinator.KafkaChange
 }
 
 // ConfigureKafka calls the method of the group's coordinator, because Kafka's tools ask any broker.
-func (r *Roster) ConfigureKafka(ctx context.Context, name string, changes request.Settings, dryRun bool) (group.KafkaSettings, *errcode.Error) {
-	cp, fault := r.Find(ctx, name, !dryRun)
+func (r *Roster) ConfigureKafka(ctx context.Context, change coordinator.KafkaChange) (coordinator.KafkaConfigured, *errcode.Error) {
+	cp, fault := r.Find(ctx, change.Name, !change.DryRun)
 	if fault != nil {
-		return group.KafkaSettings{}, fault
+		return coordinator.KafkaConfigured{}, fault
 	}
-	return callConfigure.askPatiently(ctx, r, configureArgs{target{cp.id}, name, changes, dryRun})
+	return callConfigure.askPatiently(ctx, r, configureArgs{target{cp.id}, change})
 }

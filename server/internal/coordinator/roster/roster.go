@@ -72,15 +72,15 @@ func New(o coordinator.Options) *Roster {
 }
 
 // LetterCheck works like Partition.CheckLetters.
-type LetterCheck func(owner, group, topic string, alters bool) *errcode.Error
+type LetterCheck func(owner string, sources []string, topic string, alters bool) *errcode.Error
 
 // SetLetterCheck lets the groups store the dead letters that check allows.
 func (r *Roster) SetLetterCheck(check LetterCheck) { r.letters.Store(&check) }
 
 // CheckLetters implements coordinator.Partition.
-func (cp *Partition) CheckLetters(owner, group, topic string, alters bool) *errcode.Error {
+func (cp *Partition) CheckLetters(owner string, sources []string, topic string, alters bool) *errcode.Error {
 	if check := cp.roster.letters.Load(); check != nil {
-		return (*check)(owner, group, topic, alters)
+		return (*check)(owner, sources, topic, alters)
 	}
 	return errcode.New(errcode.StorageUnavailable, "the server is starting", "try again")
 }

@@ -60,6 +60,15 @@ var handlers = map[kmsg.Key]handler{
 	kmsg.ConsumerGroupHeartbeat: serve((*conn).consumerGroupHeartbeat),
 	kmsg.ConsumerGroupDescribe:  serve((*conn).consumerGroupDescribe),
 
+	// Share groups.
+	kmsg.ShareGroupHeartbeat:       serve((*conn).shareGroupHeartbeat),
+	kmsg.ShareGroupDescribe:        serve((*conn).shareGroupDescribe),
+	kmsg.ShareFetch:                serve((*conn).shareFetch),
+	kmsg.ShareAcknowledge:          serve((*conn).shareAcknowledge),
+	kmsg.DescribeShareGroupOffsets: serve((*conn).describeShareGroupOffsets),
+	kmsg.AlterShareGroupOffsets:    serve((*conn).alterShareGroupOffsets),
+	kmsg.DeleteShareGroupOffsets:   serve((*conn).deleteShareGroupOffsets),
+
 	// Transactions.
 	kmsg.AddPartitionsToTxn:   serve((*conn).addPartitionsToTxn),
 	kmsg.AddOffsetsToTxn:      serve((*conn).addOffsetsToTxn),

@@ -43,8 +43,9 @@ type conn struct {
 	login   login
 	memory  memory
 	seen    seen
-	fetches fetchSession    // of the writer
-	runs    map[runKey]*run // of the reader
+	fetches fetchSession               // of the writer
+	shares  map[shareKey]*shareSession // of the writer
+	runs    map[runKey]*run            // of the reader
 }
 
 // seen describes a connection for monitoring.
@@ -65,7 +66,7 @@ const answersMax = 256
 func newConn(s *Server, nc net.Conn, port Port) *conn {
 	c := &conn{
 		srv: s, port: port, tuned: s.tuned.Load(), id: s.opt.Registry.NextID(), nc: transport.NewConn(nc),
-		client: s.opt.Service.NewClient("", nil), answers: make(chan *call, answersMax),
+		client: s.opt.Service.NewClient("", nil), answers: make(chan *call, answersMax), shares: make(map[shareKey]*shareSession),
 	}
 	c.client.SetAddress(nc.RemoteAddr().String())
 	c.ctx, c.abort = context.WithCancel(s.cutOff)
@@ -101,6 +102,7 @@ func (c *conn) run() {
 	c.stopRead()
 	close(c.answers)
 	writer.Wait()
+	c.guard(c.endShareSessions)
 	socket.Linger(c.nc)
 }
 

@@ -65,7 +65,7 @@ func (c *conn) fetch(k *call, r *kmsg.FetchRequest) {
 	}
 	f.Run(c.in.ctx.Done(), nil)
 	defer f.Release()
-	c.memory.keep(c.client.FetchBytes())
+	c.keepSessions()
 	c.sendFetched(k, f)
 }
 

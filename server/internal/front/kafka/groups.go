@@ -17,7 +17,7 @@ import (
 )
 
 // Kafka's types of groups.
-const classicType, consumerType = "classic", "consumer"
+const classicType, consumerType, shareType = "classic", "consumer", "share"
 
 func (c *conn) listGroups(ctx context.Context, r *kmsg.ListGroupsRequest) kmsg.Response {
 	passes := func(filter []string, value string) bool {
@@ -33,6 +33,12 @@ func (c *conn) listGroups(ctx context.Context, r *kmsg.ListGroupsRequest) kmsg.R
 		if g.ConsumerState != "" {
 			one.GroupState = g.ConsumerState
 			one.GroupType = consumerType
+		}
+		asksForShare := len(r.TypesFilter) > 0 && passes(r.TypesFilter, shareType)
+		if g.ShareState != "" && (!g.IsQueue || asksForShare) {
+			one.GroupState = g.ShareState
+			one.GroupType = shareType
+			one.ProtocolType = shareType
 		}
 		if passes(r.StatesFilter, one.GroupState) && passes(r.TypesFilter, one.GroupType) {
 			res.Groups = append(res.Groups, one)

@@ -91,7 +91,7 @@ func (c *conn) coordinatorOf(ctx context.Context, kind int8, key string) kmsg.Fi
 			return refuse(c.transactionCode(err, true), withNeeded(err, "a producer needs produce"))
 		}
 	default:
-		return refuse(kerr.InvalidRequest.Code, "Trunkline does not support share groups; use a consumer group")
+		return refuse(kerr.InvalidRequest.Code, "only groups and transactions have coordinators here; a share group has that of a group")
 	}
 	for _, b := range c.brokers() {
 		if b.ID == id {

@@ -12,6 +12,9 @@
 // earlier batch on its connection is not written (sequence.go). Fetch uses sendfile, except where a log may have
 // empty batches. These stall several libraries, so commitlog/dense.go copies the others. The service keeps the
 // partitions of a connection's last fetch for all clients, so a fetch session only shortens requests and responses.
+//
+// A share session also belongs to its connection (sharefetch.go). Its requests are the only ones that are relayed, because
+// the group's coordinator has the state of the records.
 package kafka
 
 import (

@@ -42,6 +42,18 @@ type NoArgs struct{}
 // NoResult is the result of a call that has none. It is always nil.
 type NoResult *struct{}
 
+// Attached is a result with bytes that are too many for JSON. They follow the answer's JSON, after a line feed.
+type Attached interface {
+	// Attachment returns the bytes in parts.
+	Attachment() [][]byte
+}
+
+// Attacher is the pointer to an Attached result.
+type Attacher interface {
+	// Attach gets the bytes after the JSON is decoded, and may keep them.
+	Attach(bytes []byte) error
+}
+
 // Call is one kind of call, with the struct A as its arguments and the result R.
 type Call[A, R any] struct {
 	layer Layer

@@ -75,6 +75,14 @@ var layouts = map[kmsg.Key]layout{
 	kmsg.DescribeUserSCRAMCredentials: {0, 0, "[ s ]"},
 	kmsg.AlterUserSCRAMCredentials:    {0, 0, "[ s 1 ] [ s 1 4 b b ]"},
 	kmsg.ListConfigResources:          {0, 1, "(:1- 1 )"},
+
+	kmsg.ShareGroupHeartbeat:       {1, 1, "s s 4 s ( s )"},
+	kmsg.ShareGroupDescribe:        {1, 1, "( s ) 1"},
+	kmsg.ShareFetch:                {1, 2, "s s 4 4 4 4 4 4 1:2- 1:2- [ 16 [ 4 [ 8 8 b ] ] ] [ 16 ( 4 ) ]"},
+	kmsg.ShareAcknowledge:          {1, 2, "s s 4 1:2- [ 16 [ 4 [ 8 8 b ] ] ]"},
+	kmsg.DescribeShareGroupOffsets: {0, 1, "[ s [ s ( 4 ) ] ]"},
+	kmsg.AlterShareGroupOffsets:    {0, 0, "s [ s [ 4 8 ] ]"},
+	kmsg.DeleteShareGroupOffsets:   {0, 0, "s [ s ]"},
 }
 
 // field is a parsed word of a layout.

@@ -1,0 +1,240 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
+)
+
+// ShareFeature names share groups in the error for a cluster with earlier versions.
+const ShareFeature = "a share group"
+
+// ShareHeartbeat is a ShareGroupHeartbeat.
+type ShareHeartbeat struct {
+	Member  string
+	User    string // as in Joiner
+	Epoch   group.Generation
+	Profile group.KafkaProfile // its Names are nil and its Rack is empty if they have not changed
+	// MayDescribe and MayConsume report the user's permissions on a topic.
+	MayDescribe, MayConsume func(topic string) bool
+}
+
+// shareMember is the Member for a share consumer. It is assigned all partitions of its topics, and gets their records
+// through share sessions. It is not stored, so it joins the next coordinator again.
+type shareMember struct {
+	sessions        *shareSessions
+	user            string
+	profile         group.KafkaProfile
+	assignment      []group.TopicPartitions
+	epoch, previous group.Generation
+	kafkaSession    // for its memory and its last heartbeat
+}
+
+// ShareHeartbeat adds, renews or removes a share consumer, and creates the group if necessary. The answer has no
+// assignment if the member knows it. The group's start in the assigned partitions is stored on return.
+func (c *Coordinator) ShareHeartbeat(ctx context.Context, name string, r ShareHeartbeat) (HeartbeatAnswer, *errcode.Error) {
+	g, fault := c.openShareGroup(ctx, name, &r)
+	if fault != nil {
+		return HeartbeatAnswer{}, fault
+	}
+	for _, topic := range r.Profile.Names {
+		if t := c.env.topics.lookup(topic); t != nil && r.Epoch != group.LeaveEpoch {
+			c.env.logs.refreshTopic(t) // "latest" is after everything that was acknowledged anywhere
+		}
+	}
+	g.mu.Lock()
+	a, fault := g.shareHeartbeatLocked(&r)
+	isStarting := a.Assignment != nil && !g.positions.isStartStoredLocked()
+	g.mu.Unlock()
+	if isStarting { // the next coordinator would begin at a later "latest"
+		fault = c.env.stateLog.Flush(ctx)
+	}
+	return a, fault
+}
+
+func (c *Coordinator) openShareGroup(ctx context.Context, name string, r *ShareHeartbeat) (*Group, *errcode.Error) {
+	if pattern, _, scoped := strings.Cut(name, ":"); scoped {
+		for _, topic := range r.Profile.Names {
+			if !address.Match(pattern, topic) {
+				return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("group %s is a queue of %s, so its members cannot read topic %s", name, pattern, topic),
+					"name the group <topic>:<queue>, or choose a group.id without a colon")
+			}
+		}
+	}
+	if r.Epoch != group.JoinEpoch {
+		return c.groups.lookup(ctx, name)
+	}
+	return c.ensureShareGroup(ctx, name)
+}
+
+// ensureShareGroup returns a group, and creates it as a share group if it does not exist.
+func (c *Coordinator) ensureShareGroup(ctx context.Context, name string) (*Group, *errcode.Error) {
+	if fault := c.env.broker.Levels().Check(broker.Level9, ShareFeature); fault != nil {
+		return nil, fault
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.env.stateLog.Timeout())
+	defer cancel()
+	g, _, fault := c.groups.ensure(ctx, catalog.Group{Name: name, Settings: group.ShareSettings().Text(), Transient: true})
+	return g, fault
+}
+
+// checkShareLocked returns an error unless share consumers can use the group.
+func (g *Group) checkShareLocked() *errcode.Error {
+	name := g.meta.Name
+	switch {
+	case g.meta.Volatile:
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("consumer %s is kept only in memory, so share consumers cannot join it", name),
+			"create it with a durable name")
+	case g.meta.Consumer != nil && !g.set.Records.Explicit, g.hasSenderLocked() && g.sender.api.acksAll:
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("consumer %s lacks ack=explicit, which share consumers need", name),
+			"create it again with ack_policy explicit, as in: nats consumer add --ack explicit")
+	}
+	return g.set.CheckShareConsumers(name)
+}
+
+func (g *Group) shareHeartbeatLocked(r *ShareHeartbeat) (HeartbeatAnswer, *errcode.Error) {
+	a := HeartbeatAnswer{Member: r.Member, Epoch: r.Epoch, Interval: g.set.Kafka.InEffect().Heartbeat}
+	if fault := cmp.Or(g.checkUsableLocked(), g.checkShareLocked()); fault != nil {
+		return a, fault
+	}
+	m, fault := g.shareMemberLocked(r)
+	if fault != nil {
+		return a, fault
+	}
+	if r.Epoch == group.LeaveEpoch {
+		g.native.expelLocked(r.Member, time.Now(), "it has left")
+		g.scheduleLocked(0)
+		return a, nil
+	}
+	if fault := g.renewShareMemberLocked(m, r); fault != nil {
+		return a, fault
+	}
+	a.Epoch = m.epoch
+	if r.Epoch != m.epoch || r.Profile.Names != nil {
+		a.Assignment = append([]group.TopicPartitions{}, m.assignment...)
+	}
+	return a, nil
+}
+
+// shareMemberLocked returns the member of a heartbeat. A joining member is not added yet.
+func (g *Group) shareMemberLocked(r *ShareHeartbeat) (*shareMember, *errcode.Error) {
+	known := g.native.members[r.Member]
+	m, _ := known.(*shareMember)
+	var err error
+	switch {
+	case known == nil && r.Epoch == group.JoinEpoch:
+		return &shareMember{sessions: &g.sender.shares, user: r.User}, g.admitLocked("join again")
+	case known == nil:
+		err = group.ErrUnknownMember
+	case m == nil || !isSameUser(r.User, m.user):
+		err = group.ErrForeignMember
+	case r.Epoch > group.JoinEpoch && r.Epoch != m.epoch && r.Epoch != m.previous:
+		err = group.ErrFencedEpoch
+	default:
+		return m, nil
+	}
+	return nil, heartbeatRefusal(g.meta.Name, &group.Heartbeat{Member: r.Member}, err)
+}
+
+// renewShareMemberLocked applies the subscription of a heartbeat, and updates the member's assignment.
+func (g *Group) renewShareMemberLocked(m *shareMember, r *ShareHeartbeat) *errcode.Error {
+	profile := r.Profile
+	profile.Rack = cmp.Or(profile.Rack, m.profile.Rack)
+	if profile.Names == nil {
+		profile.Names = m.profile.Names
+	}
+	if letters := g.set.Records.DeadLetter; slices.Contains(profile.Names, letters) {
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("topic %s has the dead letters of group %s", letters, g.meta.Name), "read it with another group")
+	}
+	patterns := slices.DeleteFunc(slices.Clone(profile.Names), func(topic string) bool { return !r.MayConsume(topic) })
+	for _, topic := range patterns {
+		if fault := g.env.checkLocalReader(topic); fault != nil {
+			return fault
+		}
+	}
+	if pattern, isFixed := g.progress.fixedPattern(); isFixed {
+		patterns = []string{pattern}
+	}
+	if fault := g.native.kafka.resizeLocked(&m.kafkaSession, memberBytes(r.Member, &profile, patterns)); fault != nil {
+		return fault
+	}
+	now := time.Now()
+	m.profile = profile
+	m.renewed = now
+	s := cmp.Or(g.native.sessions[r.Member], &session{joined: now})
+	s.client = answer.Client{Address: profile.Address, Name: profile.Client}
+	s.timeout = g.set.Kafka.InEffect().Session
+	if g.native.members[r.Member] == nil || !slices.Equal(g.topics.patterns[r.Member], patterns) {
+		g.native.addLocked(r.Member, m, s, patterns)
+		g.updateTopicsLocked(now)
+	}
+	g.scheduleLocked(s.timeout / checksPerSession)
+	m.assignLocked(g.env.partitionsOf(profile.Names, r.MayDescribe))
+	return nil
+}
+
+// partitionsOf returns all partitions of the topics that exist and are allowed.
+func (env *environment) partitionsOf(topics []string, isAllowed func(topic string) bool) (all []group.TopicPartitions) {
+	for _, name := range topics {
+		t := env.topics.lookup(name)
+		if t == nil || !isAllowed(name) {
+			continue
+		}
+		one := group.TopicPartitions{Name: name, ID: t.Meta.ID, Partitions: make([]int32, t.Meta.Partitions)}
+		for id := range t.Meta.Partitions {
+			one.Partitions[id] = id
+		}
+		all = append(all, one)
+	}
+	return all
+}
+
+// assignLocked gives the member a new epoch if its assignment is new.
+func (m *shareMember) assignLocked(next []group.TopicPartitions) {
+	isSame := func(a, b group.TopicPartitions) bool { return a.ID == b.ID && len(a.Partitions) == len(b.Partitions) }
+	if m.epoch > 0 && slices.EqualFunc(m.assignment, next, isSame) {
+		return
+	}
+	m.sessions.epoch++
+	m.assignment = next
+	m.previous = m.epoch
+	m.epoch = m.sessions.epoch
+}
+
+func (m *shareMember) releaseLocked() {
+	_ = m.sessions.sender.native.kafka.resizeLocked(&m.kafkaSession, 0)
+}
+
+// The member learns of its end from the answer to its next heartbeat, and owns no partitions.
+
+func (m *shareMember) Fence(_, _ string)                                { m.releaseLocked() }
+func (m *shareMember) Moved(string)                                     { m.releaseLocked() }
+func (m *shareMember) Idle(now time.Time) time.Duration                 { return now.Sub(m.renewed) }
+func (*shareMember) Ping()                                              {}
+func (*shareMember) Assign(string, group.Generation, []group.Position)  {}
+func (*shareMember) Revoke(string, group.Generation, []group.Partition) {}
+
+// shareStateLocked returns Kafka's name for the state of a share group.
+func (g *Group) shareStateLocked() string {
+	if len(g.native.members) == 0 {
+		return string(classicgroup.Empty)
+	}
+	return string(classicgroup.Stable)
+}
+
+// isForShareConsumersLocked reports whether only share consumers can join a group, or one has created or used it.
+func (g *Group) isForShareConsumersLocked() bool {
+	_, isQueue := g.progress.fixedPattern()
+	return !isQueue || g.meta.Transient || g.sender.shares.epoch > 0
+}
