@@ -7,6 +7,7 @@ package bulk
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -43,6 +44,9 @@ type Options struct {
 	// Exact publishes headers as they are, whatever they are called: the records were stored like that. Without it the server
 	// refuses headers that mean something to PUB.
 	Exact bool
+	// Quota is the bytes per second that a login with an expiry may send, or 0. Its renewal waits behind the records without a
+	// result, so they are limited to one second of the quota.
+	Quota int64
 }
 
 // Publisher publishes records. Publish and Flush belong to one goroutine.
@@ -64,24 +68,25 @@ const (
 	waySingle // to a live subject
 )
 
-// BufferFor returns the limit for a producer's records without a result. The renewal of a login waits behind those records, so
-// they must pass the user's quota long before the token expires.
-func BufferFor(ctx context.Context, c *trunkline.Client) trunkline.ProducerOption {
-	limit := int64(bufferBytes)
-	if c.Info().AuthRequired {
-		ctx, cancel := context.WithTimeout(ctx, answerPatience)
-		defer cancel()
-		u, err := c.UserInfo(ctx, "") // the first record reports a failure
-		if err == nil && u.Session != nil && u.BytesIn > 0 {
-			limit = min(limit, u.BytesIn)
-		}
+// Buffer returns the limit for a producer's records without a result. quota is as in Options.
+func Buffer(quota int64) trunkline.ProducerOption {
+	return trunkline.WithBufferBytes(min(cmp.Or(quota, bufferBytes), bufferBytes))
+}
+
+// QuotaOf returns Options.Quota for a client.
+func QuotaOf(ctx context.Context, c *trunkline.Client) int64 {
+	ctx, cancel := context.WithTimeout(ctx, answerPatience)
+	defer cancel()
+	u, err := c.UserInfo(ctx, "") // the first record reports a failure
+	if err != nil || u.Session == nil {
+		return 0
 	}
-	return trunkline.WithBufferBytes(limit)
+	return u.BytesIn
 }
 
 // New returns a publisher. Close it.
-func New(ctx context.Context, c *trunkline.Client, opt Options) (*Publisher, error) {
-	p, err := c.NewProducer(trunkline.WithAcks(opt.Acks), BufferFor(ctx, c),
+func New(c *trunkline.Client, opt Options) (*Publisher, error) {
+	p, err := c.NewProducer(trunkline.WithAcks(opt.Acks), Buffer(opt.Quota),
 		trunkline.WithRecordTimeout(Patience), trunkline.RetryIf(IsWorthRetry))
 	if err != nil {
 		return nil, err

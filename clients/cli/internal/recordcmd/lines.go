@@ -257,7 +257,7 @@ func (cs *commands) publishInput(ctx context.Context, c *trunkline.Client, to st
 	if f.atomic {
 		return cs.publishAtomic(ctx, c, to, source)
 	}
-	p, err := bulk.New(ctx, c, bulk.Options{Acks: trunkline.Acks(f.acks), Exact: f.records || f.encoding.addsHeaders()})
+	p, err := bulk.New(c, bulk.Options{Acks: trunkline.Acks(f.acks), Exact: f.records || f.encoding.addsHeaders(), Quota: cs.quota(ctx, c)})
 	if err != nil {
 		return err
 	}

@@ -139,7 +139,11 @@ func (cs *commands) publishBody(ctx context.Context, c *trunkline.Client, args [
 		return err
 	}
 	defer in.Close()
-	by, end, err := f.publisher(ctx, c)
+	var quota int64
+	if f.count > 1 {
+		quota = cs.quota(ctx, c)
+	}
+	by, end, err := f.publisher(c, quota)
 	if err != nil {
 		return err
 	}
@@ -169,11 +173,19 @@ func (cs *commands) publishBody(ctx context.Context, c *trunkline.Client, args [
 	return nil
 }
 
+// quota returns bulk.Options.Quota. A server with an anonymous user requires no login, although the client may have a token.
+func (cs *commands) quota(ctx context.Context, c *trunkline.Client) int64 {
+	if !cs.shell.Target.HasLogin() {
+		return 0
+	}
+	return bulk.QuotaOf(ctx, c)
+}
+
 // publisher returns the sender for BODY and the function that closes it. PUB has no acks option and cannot
 // carry all binary headers, so these need PRODUCE.
-func (f *pubFlags) publisher(ctx context.Context, c *trunkline.Client) (by measure.Publisher, end func(), err error) {
+func (f *pubFlags) publisher(c *trunkline.Client, quota int64) (by measure.Publisher, end func(), err error) {
 	if f.encoding.addsHeaders() {
-		p, err := bulk.New(ctx, c, bulk.Options{Acks: trunkline.Acks(f.acks), Exact: true})
+		p, err := bulk.New(c, bulk.Options{Acks: trunkline.Acks(f.acks), Exact: true, Quota: quota})
 		if err != nil {
 			return by, nil, err
 		}
@@ -182,7 +194,7 @@ func (f *pubFlags) publisher(ctx context.Context, c *trunkline.Client) (by measu
 	if f.acks == string(trunkline.AcksAll) {
 		return measure.ByClient(c), func() {}, nil
 	}
-	p, err := c.NewProducer(trunkline.WithAcks(trunkline.Acks(f.acks)), trunkline.RetryUnknown(false), bulk.BufferFor(ctx, c))
+	p, err := c.NewProducer(trunkline.WithAcks(trunkline.Acks(f.acks)), trunkline.RetryUnknown(false), bulk.Buffer(quota))
 	if err != nil {
 		return by, nil, err
 	}

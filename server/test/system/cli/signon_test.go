@@ -60,6 +60,17 @@ func TestThrottledPublisherOutlivesItsTokens(t *testing.T) {
 300`)
 }
 
+func TestThrottledPublisherOutlivesItsTokensBesideAnonymousUser(t *testing.T) {
+	t.Parallel()
+	p := oidctest.Start(t)
+	_, _, play := startSignOn(t, p, "TRUNKLINE_AUTH_ANONYMOUS_USER=guest")
+	p.SetLifetime(8 * time.Second)
+	play(`$ trunkline user add guest --token --data "$DATA" &> said
+> trunkline login &> said; trunkline user alter root --bytes-in 20KiB > said; trunkline topic create t > said
+> seq -f %01000g 300 | timeout 50 trunkline pub t --lines &> said && trunkline sub t@earliest --exit --format '%o\n' 2> said | wc -l
+300`)
+}
+
 func TestRunningCommandsOutliveTheirTokens(t *testing.T) {
 	t.Parallel()
 	p := oidctest.Start(t)
