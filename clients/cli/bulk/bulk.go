@@ -53,6 +53,7 @@ type Options struct {
 type Publisher struct {
 	client   *trunkline.Client
 	producer *trunkline.Producer
+	live     PublishFunc
 	opt      Options
 	way      way
 	room     int // bytes of a record that fits into a batch
@@ -84,6 +85,26 @@ func QuotaOf(ctx context.Context, c *trunkline.Client) int64 {
 	return u.BytesIn
 }
 
+// PublishFunc is the type of Client.PublishFunc.
+type PublishFunc = func(ctx context.Context, to string, m *trunkline.Message, done func(trunkline.Ack, error)) error
+
+// Paced works like c.PublishFunc for one goroutine, but waits for all results after each second's worth of a quota, which is as in
+// Options.
+func Paced(c *trunkline.Client, quota int64) PublishFunc {
+	if quota == 0 {
+		return c.PublishFunc
+	}
+	var sent int64
+	return func(ctx context.Context, to string, m *trunkline.Message, done func(trunkline.Ack, error)) error {
+		if sent >= quota {
+			sent = 0
+			_ = c.Flush(ctx) // the callbacks report failures
+		}
+		sent += int64(len(to) + sizeOf(m) + aroundHeader)
+		return c.PublishFunc(ctx, to, m, done)
+	}
+}
+
 // New returns a publisher. Close it.
 func New(c *trunkline.Client, opt Options) (*Publisher, error) {
 	p, err := c.NewProducer(trunkline.WithAcks(opt.Acks), Buffer(opt.Quota),
@@ -91,7 +112,7 @@ func New(c *trunkline.Client, opt Options) (*Publisher, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Publisher{client: c, producer: p, opt: opt}, nil
+	return &Publisher{client: c, producer: p, live: Paced(c, opt.Quota), opt: opt}, nil
 }
 
 // IsWorthRetry reports whether a Producer should send a failed batch again. That includes a batch that the server could
@@ -126,7 +147,7 @@ func (p *Publisher) Publish(ctx context.Context, to string, m *trunkline.Message
 	}
 	switch {
 	case p.way == waySingle:
-		return p.client.PublishFunc(ctx, to, m, done)
+		return p.live(ctx, to, m, done)
 	case sizeOf(m) > p.room:
 		return p.single(ctx, to, m, done)
 	}

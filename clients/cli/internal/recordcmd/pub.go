@@ -192,7 +192,9 @@ func (f *pubFlags) publisher(c *trunkline.Client, quota int64) (by measure.Publi
 		return measure.Publisher{Publish: p.Publish, Flush: p.Flush, Close: p.Close}, p.Close, nil
 	}
 	if f.acks == string(trunkline.AcksAll) {
-		return measure.ByClient(c), func() {}, nil
+		by = measure.ByClient(c)
+		by.Publish = bulk.Paced(c, quota)
+		return by, func() {}, nil
 	}
 	p, err := c.NewProducer(trunkline.WithAcks(trunkline.Acks(f.acks)), trunkline.RetryUnknown(false), bulk.Buffer(quota))
 	if err != nil {

@@ -71,6 +71,16 @@ func TestThrottledPublisherOutlivesItsTokensBesideAnonymousUser(t *testing.T) {
 300`)
 }
 
+func TestThrottledSingleRecordsOutliveTheirTokens(t *testing.T) {
+	t.Parallel()
+	p := oidctest.Start(t)
+	_, _, play := startSignOn(t, p)
+	p.SetLifetime(8 * time.Second)
+	play(`$ trunkline login &> said; trunkline user alter root --bytes-in 20KiB > said; trunkline topic create t > said
+> timeout 50 trunkline pub t "$(seq -f %01000g 1)" --count 300 > said && trunkline sub t@earliest --exit --format '%o\n' 2> said | wc -l
+300`)
+}
+
 func TestRunningCommandsOutliveTheirTokens(t *testing.T) {
 	t.Parallel()
 	p := oidctest.Start(t)
