@@ -20,7 +20,30 @@ func (c Client) CheckTokenURL(ctx context.Context) error {
 	if originOf(l.TokenURL) == originOf(l.AuthURL) {
 		return nil
 	}
-	if originOf(l.Issuer) == originOf(l.AuthURL) && CheckURL(l.Issuer) == nil {
+	if originOf(l.Issuer) != originOf(l.AuthURL) {
+		return fmt.Errorf("%w: the token endpoint %.200q does not belong to the login page %.200q", ErrRefused, l.TokenURL, l.AuthURL)
+	}
+	return c.confirmTokenURL(ctx)
+}
+
+// CheckIssuer returns an error unless the token endpoint belongs to the provider that a callback names in its parameter iss
+// (RFC 9207). CheckTokenURL is not enough, because a login page can redirect to another provider. Not all providers send iss.
+func (c Client) CheckIssuer(ctx context.Context, issuer string) error {
+	switch {
+	case issuer == "":
+		return nil
+	case issuer != c.Login.Issuer:
+		return fmt.Errorf("%w: the provider %.200q has responded instead of %.200q", ErrRefused, issuer, c.Login.Issuer)
+	case originOf(issuer) == originOf(c.Login.TokenURL):
+		return nil
+	}
+	return c.confirmTokenURL(ctx)
+}
+
+// confirmTokenURL returns an error unless the issuer publishes the token endpoint.
+func (c Client) confirmTokenURL(ctx context.Context) error {
+	l := c.Login
+	if CheckURL(l.Issuer) == nil {
 		published, err := c.discoverTokenURL(ctx)
 		if err != nil {
 			return fmt.Errorf("confirm the token endpoint at %q: %w", l.Issuer, err)
@@ -29,7 +52,7 @@ func (c Client) CheckTokenURL(ctx context.Context) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%w: the token endpoint %.200q does not belong to the login page %.200q", ErrRefused, l.TokenURL, l.AuthURL)
+	return fmt.Errorf("%w: the token endpoint %.200q does not belong to the issuer %.200q", ErrRefused, l.TokenURL, l.Issuer)
 }
 
 func originOf(text string) string {

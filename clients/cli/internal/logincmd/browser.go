@@ -48,6 +48,9 @@ func (l *login) authorize(ctx context.Context, client oauthflow.Client) (oauthfl
 			reason := strings.TrimSpace(query.Get("error") + " " + query.Get("error_description"))
 			return oauthflow.Token{}, fmt.Errorf("the provider has refused the login: %.300q", reason)
 		}
+		if err := client.CheckIssuer(ctx, query.Get("iss")); err != nil {
+			return oauthflow.Token{}, err
+		}
 		return client.Exchange(ctx, attempt, query.Get("code"))
 	case <-time.After(l.timeout):
 		return oauthflow.Token{}, fmt.Errorf("the browser did not return within %v; check that the provider allows the redirect URL %s",
