@@ -65,7 +65,7 @@ func AppendRefusal(dst []byte, o *Options, cmd *line.Command, e *errcode.Error) 
 			return line.AppendNATSErr(dst, natslib.Refused(cmd, e))
 		}
 		if about := cmd.Verb.String(); !o.Verbose {
-			if len(cmd.Args) > 0 {
+			if len(cmd.Args) > 0 && cmd.Verb != line.Connect { // its JSON may contain a password or a token
 				about += " " + string(cmd.Args[0])
 			}
 			return line.AppendAsyncErr(dst, e, about)
