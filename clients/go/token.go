@@ -81,7 +81,8 @@ func (l *login) freshToken(ctx context.Context) (string, error) {
 func (l *login) isStale(token string) bool {
 	const clockTolerance = 2 * time.Second
 	expiry, _ := expiredAt(token)
-	return l.token != nil && l.tokenWorked.Load() && !expiry.IsZero() && time.Until(expiry) < clockTolerance
+	isFromFunc := l.token != nil && l.credentials == nil
+	return isFromFunc && l.tokenWorked.Load() && !expiry.IsZero() && time.Until(expiry) < clockTolerance
 }
 
 func checkTokenSize(token string) error {

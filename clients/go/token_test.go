@@ -89,6 +89,15 @@ func TestExpiredStaticTokenIsExplained(t *testing.T) {
 	}
 }
 
+func TestExpiredStaticTokenIsFinalAlsoIfItReplacesATokenFunc(t *testing.T) {
+	token := "h." + base64.RawURLEncoding.EncodeToString([]byte(`{"exp":60}`)) + ".s"
+	at := scripted.Start(t, helloWithToken(token)+"< +OK\n> USER LIST\n"+loginExpired, helloWithToken(token)+"< -ERR NOT_AUTHENTICATED 'wrong'")
+	_, err := dialRetrying(t, at, numberedTokens(nil), WithToken(token)).Users(testContext(t))
+	if !errors.Is(err, ErrNotAuthenticated) || errors.Is(err, ErrNoToken) {
+		t.Error(err)
+	}
+}
+
 func TestDialRefusesMalformedTokenFromFunc(t *testing.T) {
 	for token, want := range map[string]string{"": "empty", "s3cret\r\nQUIT": "white space", strings.Repeat("s3cret", TokenBytesMax): "32 KiB"} {
 		get := func(context.Context) (string, error) { return token, nil }
