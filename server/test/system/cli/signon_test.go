@@ -25,9 +25,11 @@ func providerEnv(providers ...*oidctest.Provider) []string {
 	return []string{"TRUNKLINE_AUTH_OIDC=[" + strings.Join(items, ", ") + "]"}
 }
 
-// useProvider gives a console a browser, in which alice is logged in, and some tokens.
+// useProvider gives a console a browser, in which alice is logged in, and some tokens. It waits for the server's first download of
+// keys, before which the server lists no provider.
 func useProvider(t *testing.T, console *harness.Console, p *oidctest.Provider) {
 	testenv.Program(t, "curl")
+	console.Run(t, "while trunkline login --provider none 2>&1 | grep -i unavailable; do :; done")
 	groups := oidctest.Claims{"groups": []string{"Help Desk, Berlin", "ops"}}
 	p.SetLogin("alice", groups)
 	console.Set("BROWSER", browser)
