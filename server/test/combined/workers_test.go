@@ -74,7 +74,7 @@ func (w *worker) pull(isDraining bool) error {
 	w.load.locked(func(h *model.History) {
 		for _, job := range jobs {
 			w.notef("record %d", job.ID)
-			h.Jobs = append(h.Jobs, model.Job{Span: since(began), Record: job.Record, Group: w.queue, IsOrdered: w.isOrdered, IsCurrent: isDraining})
+			h.Jobs = append(h.Jobs, model.Job{Span: since(began), Record: job.Record, Group: w.queue, Worker: w.name(), IsOrdered: w.isOrdered, IsCurrent: isDraining})
 			// A second acknowledgement would hide the loss of the first. Without it, the record returns during the draining.
 			if isDraining || !h.Finished(w.queue, job.ID, time.Now()) {
 				w.held = append(w.held, job)
@@ -99,16 +99,11 @@ func (w *worker) handle(job delivery) error {
 }
 
 func (w *worker) finishJob(job delivery) error {
-	began := time.Now()
-	note := func(outcome model.Outcome) {
-		reply := model.Reply{Span: since(began), Group: w.queue, ID: job.ID, Outcome: outcome}
-		w.load.locked(func(h *model.History) { h.Replies = append(h.Replies, reply) })
-	}
-	note(model.Unknown) // the other worker may see its effect before its response arrives
+	w.load.locked(func(h *model.History) { h.Reply(w.queue, job.ID, time.Now()) })
 	w.notef("+ACK %d", job.ID)
 	_, err := w.library().request(job.reply, nil, []byte("+ACK"))
 	if err == nil {
-		note(model.Acked)
+		w.load.locked(func(h *model.History) { h.Finish(w.queue, job.ID, time.Now()) })
 	}
 	return err
 }

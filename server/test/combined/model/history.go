@@ -13,8 +13,7 @@ type History struct {
 	Publishes  []*Publish
 	Reads      []Read
 	Ownerships []*Ownership
-	Jobs       []Job
-	Replies    []Reply
+	Work
 }
 
 // Log has the final records of each partition.
@@ -76,8 +75,7 @@ func (h *History) Check(log Log) []Violation {
 	c.checkOrder()
 	c.checkReads()
 	c.checkOwnerships()
-	c.checkJobs()
-	return c.violations
+	return append(c.violations, h.Work.Check(log)...)
 }
 
 func (c *checker) checkLog() {

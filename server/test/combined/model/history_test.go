@@ -11,16 +11,18 @@ func during(began, ended int64) Span { return Span{time.Unix(began, 0), time.Uni
 // soundHistory has two records, which a reader, two members and a worker process in turn.
 func soundHistory() (*History, Log) {
 	first, second := Record{ID: 1, Offset: 0, Key: "a"}, Record{ID: 2, Offset: 1, Key: "a"}
-	return &History{
+	h := &History{
 		Publishes: []*Publish{{Span: during(1, 2), Record: first, Outcome: Acked}, {Span: during(3, 4), Record: second, Outcome: Acked}},
 		Reads:     []Read{{Span: during(5, 6), Records: []Record{first, second}, IsToEnd: true}},
 		Ownerships: []*Ownership{
 			{Assigned: time.Unix(5, 0), Commits: []Commit{{during(6, 7), 1, Acked}, {during(11, 12), 2, Refused}}},
 			{Assigned: time.Unix(8, 0), Start: 1, Commits: []Commit{{during(9, 10), 2, Acked}}},
 		},
-		Jobs:    []Job{{Span: during(5, 6), Record: first, IsCurrent: true}, {Span: during(9, 10), Record: second, IsOrdered: true}},
-		Replies: []Reply{{Span: during(7, 8), ID: 1, Outcome: Acked}},
-	}, Log{{first, second}, nil}
+	}
+	h.Jobs = []Job{{Span: during(5, 6), Record: first, IsCurrent: true}, {Span: during(9, 10), Record: second, IsOrdered: true}}
+	h.Reply("", 1, time.Unix(7, 0))
+	h.Finish("", 1, time.Unix(8, 0))
+	return h, Log{{first, second}, nil}
 }
 
 func TestHistoryReportsEachBrokenPromise(t *testing.T) {
@@ -48,7 +50,8 @@ func TestHistoryReportsEachBrokenPromise(t *testing.T) {
 		{"lost commit", func(h *History, _ Log) { h.Ownerships[1].Start = 0 }, WrongValue},
 		{"skipped record", func(h *History, _ Log) { h.Ownerships[1].Start = 2 }, WrongValue},
 		{"lost acknowledgement", func(h *History, _ Log) { h.Jobs[0].Span = during(9, 10) }, Redelivered},
-		{"key out of order", func(h *History, _ Log) { h.Replies = nil }, Reordered},
+		{"key out of order", func(h *History, _ Log) { h.Jobs[1].Span = during(5, 6) }, Reordered},
+		{"job that is not in the log", func(h *History, _ Log) { h.Jobs[1].ID = 3 }, Uncommitted},
 	} {
 		h, log := soundHistory()
 		test.change(h, log)

@@ -32,8 +32,7 @@ type jobs struct {
 	found    findings
 }
 
-// startQueue starts a publisher that repeats each job with its id until it is acknowledged, and two workers.
-func startQueue(t *testing.T, c *testcluster.Cluster, start func(reader bool, run func(context.Context))) *jobs {
+func connectJetStream(t *testing.T, c *testcluster.Cluster) jetstream.JetStream {
 	nc, err := nats.Connect(c.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond),
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 	if err != nil {
@@ -41,6 +40,12 @@ func startQueue(t *testing.T, c *testcluster.Cluster, start func(reader bool, ru
 	}
 	t.Cleanup(nc.Close)
 	js, _ := jetstream.New(nc) // only options fail
+	return js
+}
+
+// startQueue starts a publisher that repeats each job with its id until it is acknowledged, and two workers.
+func startQueue(t *testing.T, c *testcluster.Cluster, start func(reader bool, run func(context.Context))) *jobs {
+	js := connectJetStream(t, c)
 	j := &jobs{sequence: map[string]uint64{}, done: map[string]bool{}, found: findings{}}
 	var workers jetstream.Consumer
 	testcluster.Await(t, "the work queue is created", func() (err error) {

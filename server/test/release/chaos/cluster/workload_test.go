@@ -22,6 +22,7 @@ type workload struct {
 	t        *testing.T
 	history  *history
 	jobs     *jobs
+	tasks    *tasks
 	buckets  *buckets
 	table    state
 	isTiered bool
@@ -60,6 +61,7 @@ func startWorkload(t *testing.T, c *testcluster.Cluster, h *history) *workload {
 		}
 	}
 	w.jobs = startQueue(t, c, start)
+	w.tasks = startTasks(t, c, client, start)
 	w.startKafka(c, start)
 	w.buckets = startBuckets(t, c, func(run func(context.Context)) { producers.Go(func() { run(producing) }) })
 	testcluster.Await(t, "the consumer starts", func() error {
@@ -255,6 +257,7 @@ func (w *workload) consumeInGroup(ctx context.Context, c *trunkline.GroupConsume
 // finish ends the workload, and records what the cluster has in the end.
 func (w *workload) finish(c *testcluster.Cluster) {
 	t, h := w.t, w.history
+	failOn(t, w.tasks.awaitWorkers())
 	w.stopProducers()
 	all := c.WaitInSync(topic)
 	hasReread := h.hasSighted()
@@ -278,6 +281,7 @@ func (w *workload) finish(c *testcluster.Cluster) {
 	}
 	_ = testcluster.Retry(h.drained) // the checker reports the consumers that are stuck
 	failOn(t, w.jobs.check(t))
+	failOn(t, w.tasks.check(c))
 	failOn(t, w.buckets.check(t))
 	failOn(t, w.table.check(t, c))
 	w.stop()
