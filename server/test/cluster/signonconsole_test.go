@@ -54,6 +54,22 @@ func TestConsoleSessionBeginsAtTheProviderAndEndsWithItsToken(t *testing.T) {
 	})
 }
 
+func TestConsoleSessionDoesNotReturnWithItsIdentity(t *testing.T) {
+	withSignOn(t, testcluster.Options{Alone: true}, func(s *signOn) {
+		s.provider.SetLogin("robot", nil)
+		for _, changes := range [][2]string{
+			{"USER ALTER shop identity=corp:sub=other", "USER ALTER shop identity=corp:sub=robot"},
+			{"USER DELETE shop", "USER ADD shop admin=true identity=corp:sub=robot"},
+		} {
+			browser := s.browser()
+			s.want(s.http(browser, "GET "+signOnPath, ""), "Logged in as <b>shop")
+			s.administer(changes[0])
+			s.administer(changes[1])
+			s.want(s.http(browser, "GET /groups", ""), "401 Unauthorized")
+		}
+	})
+}
+
 func TestConsoleRefusesCallbacksThatDoNotFitItsAttempt(t *testing.T) {
 	withSignOn(t, testcluster.Options{Alone: true, Config: "auth: {console_url: https://mq.example.com}"}, func(s *signOn) {
 		s.provider.SetLogin("robot", nil)

@@ -132,7 +132,7 @@ func TestSessionsAreLimitedAndExpire(t *testing.T) {
 		logIn := func(user string) *http.Request {
 			<-time.After(time.Second)
 			r := httptest.NewRequest(http.MethodGet, "/", nil)
-			r.AddCookie(&http.Cookie{Name: cookieName(r), Value: s.begin(gate.Trusted(user, ""))})
+			r.AddCookie(&http.Cookie{Name: cookieName(r), Value: s.begin(nil, gate.Trusted(user, ""))})
 			return r
 		}
 		other, oldest, second := logIn("bert"), logIn("anna"), logIn("anna")

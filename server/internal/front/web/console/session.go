@@ -3,12 +3,12 @@ package console
 import (
 	"crypto/rand"
 	"crypto/sha256"
-	"maps"
 	"net"
 	"net/http"
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
@@ -28,6 +28,10 @@ const (
 type session struct {
 	login gate.Login
 	end   time.Time
+
+	// An identity is the same credential when it is added again, so a session must remember its removal.
+	watch     *gate.Session // nil unless it has an identity
+	isRevoked *atomic.Bool
 }
 
 // sessionKey is the hash of a cookie, so that the time of a lookup shows nothing about cookies.
@@ -67,31 +71,43 @@ func keyOf(r *http.Request) sessionKey {
 }
 
 // begin returns the value of the cookie for a new session.
-func (s *sessions) begin(login gate.Login) string {
+func (s *sessions) begin(users *gate.Gate, login gate.Login) string {
+	added := session{login: login, isRevoked: new(atomic.Bool)}
+	if login.Identity != "" {
+		var err *errcode.Error
+		added.watch, err = users.Open(login, true, func(*errcode.Error) { added.isRevoked.Store(true) }) // as relayed, it uses no quota
+		added.isRevoked.CompareAndSwap(false, err != nil)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.all == nil {
 		s.all = make(map[sessionKey]session)
 	}
 	now := time.Now()
-	maps.DeleteFunc(s.all, func(_ sessionKey, old session) bool { return now.After(old.end) })
 	var own []sessionKey
 	for key, old := range s.all {
-		if old.login.User == login.User && old.login.Identity == login.Identity {
+		if now.After(old.end) {
+			s.removeLocked(key)
+		} else if old.login.User == login.User && old.login.Identity == login.Identity {
 			own = append(own, key)
 		}
 	}
 	if len(own) >= sessionsMax {
 		sortDown(own, func(key sessionKey) time.Duration { return now.Sub(s.all[key].end) })
-		delete(s.all, own[0])
+		s.removeLocked(own[0])
 	}
 	value := rand.Text()
-	end := now.Add(sessionTime)
-	if !login.Expires.IsZero() && login.Expires.Before(end) {
-		end = login.Expires
+	added.end = now.Add(sessionTime)
+	if !login.Expires.IsZero() && login.Expires.Before(added.end) {
+		added.end = login.Expires
 	}
-	s.all[sha256.Sum256([]byte(value))] = session{login, end}
+	s.all[sha256.Sum256([]byte(value))] = added
 	return value
+}
+
+func (s *sessions) removeLocked(key sessionKey) {
+	s.all[key].watch.Close()
+	delete(s.all, key)
 }
 
 func (s *sessions) find(r *http.Request) (gate.Login, bool) {
@@ -99,7 +115,7 @@ func (s *sessions) find(r *http.Request) (gate.Login, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	found := s.all[key]
-	return found.login, time.Now().Before(found.end)
+	return found.login, time.Now().Before(found.end) && !found.isRevoked.Load()
 }
 
 func (s *sessions) has(r *http.Request) bool {
@@ -119,7 +135,7 @@ func (s *sessions) end(r *http.Request) {
 	key := keyOf(r)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.all, key)
+	s.removeLocked(key)
 }
 
 // ownPath matches the addresses to which a login may lead. Browsers take // and /\ for another host, and ignore tabs.
@@ -162,7 +178,7 @@ func (c *console) login(w http.ResponseWriter, r *http.Request) {
 func (v *visit) replaceSession(login gate.Login) {
 	v.sessions.end(v.r)
 	cookie := v.cookieOf(v.r)
-	cookie.Value = v.sessions.begin(login)
+	cookie.Value = v.sessions.begin(v.gate.Service.Gate(), login)
 	http.SetCookie(v.w, cookie)
 }
 
