@@ -133,7 +133,8 @@ func (e *ChoiceError) Error() string {
 }
 
 // Select returns the user of a client. The user name in its proof chooses among several. It is no choice if it is the
-// subject, or accompanies a password and names no stored user, because it is then the client's name at the provider.
+// subject, or accompanies a password other than a JWT and names no stored user, because it is then the client's name at the
+// provider.
 func (s *Set) Select(c Claims, p Proof) (Match, error) {
 	all := s.Matches(c)
 	if len(all) == 0 {
@@ -146,7 +147,7 @@ func (s *Set) Select(c Claims, p Proof) (Match, error) {
 		}
 		names = append(names, m.User)
 	}
-	isChoice := p.User != "" && p.User != c.Subject && (p.Token != "" || s.User(p.User) != nil)
+	isChoice := p.User != "" && p.User != c.Subject && (p.Token != "" || isJWT(p.Password) || s.User(p.User) != nil)
 	if isChoice || len(all) > 1 {
 		return Match{}, &ChoiceError{names}
 	}

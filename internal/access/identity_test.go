@@ -39,6 +39,8 @@ func TestSelectPrefersTheSubjectAndNeedsAChoiceAmongGroups(t *testing.T) {
 		{"choice", Claims{"corp", "i", "x", []string{"3", "1"}}, Proof{User: "b"}, "b <nil>"},
 		{"foreign choice", Claims{"corp", "i", "x", []string{"1"}}, Proof{User: "root"}, "only the user a"},
 		{"mistyped choice", Claims{"corp", "i", "x", []string{"1"}}, Proof{User: "c", Token: "t"}, "only the user a"},
+		{"mistyped choice beside a JWT", Claims{"corp", "i", "x", []string{"1"}}, Proof{User: "c", Password: "eyJ" + strings.Repeat("a", 100) + ".b.c"},
+			"only the user a"},
 		{"subject named like a user", Claims{"corp", "i", "root", []string{"1"}}, Proof{User: "root", Token: "t"}, "a <nil>"},
 		{"name at the provider", Claims{"corp", "i", "x", []string{"1"}}, Proof{User: "c", Password: "p"}, "a <nil>"},
 	} {

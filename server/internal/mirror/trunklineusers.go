@@ -95,17 +95,29 @@ func (s *trunklineSource) followUser(ctx context.Context, u *access.User, delete
 		return
 	}
 	if !s.changeUser(ctx, change) && present != nil {
-		s.dropIdentities(ctx, present, u.Identities)
+		s.followWithoutNewLogins(ctx, present, change)
 	}
 }
 
-// dropIdentities removes the identities of a copy that are not among kept. Two users that have exchanged identities could
-// otherwise never be copied, because each would need an identity that the other still has.
-func (s *trunklineSource) dropIdentities(ctx context.Context, present *access.User, kept []access.Identity) {
-	u := *present
-	u.Identities = slices.DeleteFunc(slices.Clone(u.Identities), func(id access.Identity) bool { return !slices.Contains(kept, id) })
-	if len(u.Identities) < len(present.Identities) {
-		s.changeUser(ctx, mirroring.UserChange{Name: u.Name, User: &u, Replaces: u.Reference()})
+// followWithoutNewLogins repeats a refused change without the identities, nkey and certificate that it adds, because another
+// user may have them. So the copy keeps no revoked rule or password, and two users can exchange their identities.
+func (s *trunklineSource) followWithoutNewLogins(ctx context.Context, present *access.User, refused mirroring.UserChange) {
+	u := *refused.User
+	u.Identities = nil
+	for _, id := range refused.User.Identities {
+		if slices.Contains(present.Identities, id) {
+			u.Identities = append(u.Identities, id)
+		}
+	}
+	if u.NKey != present.NKey {
+		u.NKey = ""
+	}
+	if u.Certificate != present.Certificate {
+		u.Certificate = ""
+	}
+	if !reflect.DeepEqual(&u, refused.User) && !reflect.DeepEqual(&u, present) {
+		refused.User = &u
+		s.changeUser(ctx, refused)
 	}
 }
 

@@ -236,6 +236,7 @@ func TestClientChoosesAmongTheUsersOfItsGroups(t *testing.T) {
 		token := s.provider.Token("alice", oidctest.Claims{"groups": []string{"helpdesk", "sales"}})
 		s.want(firstAnswer(s.broker.Line(), "AUTH "+token), "NOT_AUTHENTICATED", "sales, support")
 		s.want(firstAnswer(s.broker.Line(), "AUTH root "+token), "NOT_AUTHENTICATED")
+		s.want(firstAnswer(s.broker.Line(), "AUTH mistyped "+s.tokenFor(time.Hour)), "NOT_AUTHENTICATED", "only the user shop")
 		s.want(s.sasl("OAUTHBEARER", kafkaconn.Bearer(token+"\x01user=sales")), "accepted")
 		l := s.broker.Line()
 		s.want(l.Ask("AUTH support "+token), "+OK support")
@@ -335,5 +336,28 @@ func TestStandbyCopiesIdentitiesAndKeepsTheirIssuer(t *testing.T) {
 		s.administer("USER ALTER support identity=", "USER ALTER sales identity=corp:group=helpdesk", "USER ALTER support identity=corp:group=sales")
 		follow("corp:group=sales")
 		s.want(firstAnswer(standby.broker.Line(), "AUTH "+standby.tokenFor(time.Hour)), "no user has the identity corp:sub=robot")
+	})
+}
+
+func TestStandbyFollowsTheRulesOfAUserWhoseNewIdentityIsTaken(t *testing.T) {
+	withSignOn(t, testcluster.Options{Alone: true}, func(s *signOn) {
+		standby := startSignOn(s.T, sim.StartRemote, "https://login.example.com", testcluster.Options{Alone: true})
+		standby.administer("USER ADD local identity=corp:sub=taken")
+		sim.Connect(s.cluster, standby.cluster)
+		sim.Reload(standby.cluster, fmt.Sprintf("mirrors: [{name: m, trunkline: %q, user: root, password: secret}]", s.broker.Address))
+		describeCopy := func() string {
+			<-time.After(30 * time.Second)
+			var got answer.User
+			scenario.Must(s.T, standby.broker.Query("USER INFO shop", &got))
+			return fmt.Sprintf("%+v", got)
+		}
+		s.want(describeCopy(), "Rules:4", "corp:sub=robot")
+		s.administer("USER ALTER shop identity=corp:sub=taken", "ACL DELETE shop produce,consume topic:orders")
+		if got := describeCopy(); !strings.Contains(got, "Rules:2") || strings.Contains(got, "corp:sub") {
+			s.Errorf("the copy keeps a removed rule or identity, or has the taken identity: %s", got)
+		}
+		var mirror answer.Mirror
+		scenario.Must(s.T, standby.broker.Query("MIRROR INFO m", &mirror))
+		s.want(fmt.Sprint(mirror.Warnings), "user local has this identity")
 	})
 }

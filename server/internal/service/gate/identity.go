@@ -55,7 +55,7 @@ func (g *Gate) judge(ctx context.Context, p access.Proof, secret, current string
 	if err != nil {
 		hint := "an administrator adds the identity with trunkline user alter --add-identity"
 		if _, ok := errors.AsType[*access.ChoiceError](err); ok {
-			hint = "name a matching user beside the token, which Kafka clients do in the SASL extension user"
+			hint = "name a matching user beside the token: AUTH USER TOKEN, or for Kafka's OAUTHBEARER the SASL extension user"
 		}
 		v.reason = err.Error()
 		v.refusal = errcode.Wrap(errcode.NotAuthenticated, err, v.reason, hint)
