@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/bulk"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -56,6 +57,9 @@ func newWriter(ctx context.Context, c *Copy, r *Result) (*writer, error) {
 	w := &writer{copy: c, result: r, producer: producer, limit: c.To.Info().MaxPayload, next: make(map[trunkline.PartitionID]trunkline.Offset)}
 	if limit, err := strconv.Atoi(fmt.Sprint(there.Settings[messageKey])); err == nil { // a user may be unable to see it
 		w.limit = min(w.limit, limit)
+	}
+	if quota := bulk.QuotaOf(ctx, c.To); quota > 0 { // a batch must not outlast the login's token
+		w.limit = min(w.limit, int(quota))
 	}
 	w.pending.Reset(nil)
 	return w, nil

@@ -184,7 +184,7 @@ var layers = map[string][]string{
 	"clients/cli/skeleton":        {"plugins/sdk/examples"},
 	"clients/cli/together":        {"clients/go"},
 	"clients/cli/failover":        {"clients/go", "clients/cli/internal/lookup"},
-	"clients/cli/topiccopy":       {"protocol", "clients/go", "clients/cli/internal/lookup"},
+	"clients/cli/topiccopy":       {"protocol", "clients/go", "clients/cli/bulk", "clients/cli/internal/lookup"},
 
 	"clients/cli/internal/savedlogin": {"protocol", "clients/cli/platform", "clients/cli/profile"},
 	"clients/cli/internal/logincmd":   {"clients/go", "clients/cli/internal/savedlogin", "clients/cli/internal/shell", "clients/cli/target"},

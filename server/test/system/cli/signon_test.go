@@ -83,6 +83,17 @@ func TestThrottledSingleRecordsOutliveTheirTokens(t *testing.T) {
 300`)
 }
 
+func TestThrottledCopyOutlivesItsTokens(t *testing.T) {
+	t.Parallel()
+	p := oidctest.Start(t)
+	_, _, play := startSignOn(t, p)
+	p.SetLifetime(8 * time.Second)
+	play(`$ trunkline login &> said; trunkline topic create t > said; seq -f %01000g 300 | trunkline pub t --lines &> said
+> trunkline user alter root --bytes-in 20KiB > said
+> timeout 50 trunkline topic copy t u &> said && trunkline sub u@earliest --exit --format '%o\n' 2> said | wc -l
+300`)
+}
+
 func TestRunningCommandsOutliveTheirTokens(t *testing.T) {
 	t.Parallel()
 	p := oidctest.Start(t)
