@@ -47,18 +47,18 @@ func (c *Coordinator) DeletePositions(ctx context.Context, name, topic string) *
 			removed = append(removed, p.Position)
 		}
 	}
+	change := g.positions.newCommitLocked(nil, removed)
+	_, _ = g.state.Step(time.Now(), group.Forget{Topic: topic, TopicID: positions[i].TopicID}) // the snapshot stores it
+	g.positions.changed = true
+	g.scheduleLocked(0) // it may expire now
 	stored := make(chan *errcode.Error, 1)
 	done := func(err *errcode.Error) { stored <- err }
 	if g.sharesRecords() { // a failure must not bring the positions back without their acknowledgements
 		g.delivery.forgetLocked(topicRef{topic, positions[i].TopicID})
-		done = g.holdAndReportLocked(done)
+		g.snapshotLocked(g.holdAndReportLocked(done))
 	} else {
-		done = g.positions.trackLocked(g.positions.newCommitLocked(nil, removed), done)
+		g.snapshotLocked(g.positions.trackLocked(change, done))
 	}
-	_, _ = g.state.Step(time.Now(), group.Forget{Topic: topic, TopicID: positions[i].TopicID}) // the snapshot stores it
-	g.positions.changed = true
-	g.scheduleLocked(0) // it may expire now
-	g.snapshotLocked(done)
 	g.mu.Unlock()
 	return <-stored
 }

@@ -25,7 +25,8 @@ type ShareHeartbeat struct {
 	Member  string
 	User    string // as in Joiner
 	Epoch   group.Generation
-	Profile group.KafkaProfile // its Names are nil and its Rack is empty if they have not changed
+	Profile group.KafkaProfile                // its Names are nil and its Rack is empty if they have not changed
+	Refusal func(isQueue bool) *errcode.Error // as in Joiner
 	// MayDescribe and MayConsume report the user's permissions on a topic.
 	MayDescribe, MayConsume func(topic string) bool
 }
@@ -172,11 +173,12 @@ func (g *Group) renewShareMemberLocked(m *shareMember, r *ShareHeartbeat) *errco
 	now := time.Now()
 	m.profile = profile
 	m.renewed = now
-	s := cmp.Or(g.native.sessions[r.Member], &session{joined: now})
+	s := cmp.Or(g.native.sessions[r.Member], &session{joined: now, refusal: r.Refusal})
 	s.client = answer.Client{Address: profile.Address, Name: profile.Client}
 	s.timeout = g.set.Kafka.InEffect().Session
 	if g.native.members[r.Member] == nil || !slices.Equal(g.topics.patterns[r.Member], patterns) {
 		g.native.addLocked(r.Member, m, s, patterns)
+		g.registry.joined.add(g)
 		g.updateTopicsLocked(now)
 	}
 	g.scheduleLocked(s.timeout / checksPerSession)

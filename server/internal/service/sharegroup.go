@@ -20,8 +20,12 @@ func (c *Client) ShareHeartbeat(ctx context.Context, name string, r Heartbeat) (
 	if err != nil {
 		return HeartbeatAnswer{}, err
 	}
+	svc := c.svc // the member outlives the connection
 	return at.ShareHeartbeat(ctx, name, coordinator.ShareHeartbeat{
 		Member: r.Member, User: r.User, Epoch: r.Epoch, Profile: r.Profile,
+		Refusal: func(bool) *errcode.Error {
+			return svc.Refusal(svc.ActingUser(r.User), Consume, groupAndTopics(name)...)
+		},
 		MayDescribe: func(topic string) bool { return !c.isHidden(topic) },
 		MayConsume:  func(topic string) bool { return c.May(Consume, Topic(topic)) },
 	})
