@@ -101,7 +101,7 @@ func (s *shop) deliver() bool {
 	if s.r.IsSuspect(off) {
 		choose = s.members.ChooseAlone
 	}
-	id, ok := choose()
+	id, ok := choose(AnyPartition)
 	if ok {
 		w := s.workers[slices.IndexFunc(s.workers, func(w *worker) bool { return w.id == id })]
 		w.buffer = append(w.buffer, job{off: off, attempt: s.r.Deliver(s.now, off, id)})

@@ -40,6 +40,7 @@ func TestOperationOfNamesPermissionAuditAndRoute(t *testing.T) {
 		"change": {
 			request.CancelSchedule{}, request.AbortTransaction{}, request.PutUser{}, request.DeleteUser{}, request.ChangeRules{},
 			request.StoreFlow{}, ChangeACLs{}, SetVerifiers{}, SetRates{}, DeleteKafkaGroup{}, DeleteOffsets{},
+			AlterShareOffsets{}, DeleteShareOffsets{},
 		},
 		string("change " + access.DeleteTopic + " topic:t"):         {request.DeleteTopic{Name: "t"}},
 		string("change " + access.DeleteActive + " group:g at g"):   {request.DeleteGroup{Name: "g", Force: true}},

@@ -100,6 +100,24 @@ func kafkaRows() []kafkaRow {
 		{request: &kmsg.ListGroupsRequest{Version: 5}},
 		{request: &kmsg.DeleteGroupsRequest{Version: 2, Groups: []string{"kw.g"}}, rules: []string{"delete group:kw.g"}},
 
+		// Share groups. Their sessions are in tryShareSessions.
+		{request: (&kafkaconn.Worker{Group: "kw.share", ID: "m", Topics: []string{"kw"}}).Heartbeat(),
+			rules: []string{"consume group:kw.share", "describe topic:kw"}},
+		{request: (&kafkaconn.Worker{Group: "kw:share", ID: "m", Topics: []string{"kw"}}).Leave(), rules: []string{"consume group:kw:share", "consume topic:kw"}},
+		{request: (&kafkaconn.Worker{Group: "kw.share", ID: "m"}).Fetch(1, 0), rules: []string{"consume group:kw.share"}},
+		{request: (&kafkaconn.Worker{Group: "kw:share", ID: "m"}).Acknowledge(), rules: []string{"consume group:kw:share", "consume topic:kw"}},
+		{request: &kmsg.ShareGroupDescribeRequest{Version: 1, GroupIDs: []string{"kw.share"}}, rules: []string{"describe group:kw.share"}},
+		{request: &kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{
+			{GroupID: "kw.share", Topics: []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: "kw", Partitions: []int32{0}}}},
+		}}, rules: []string{"describe group:kw.share", "describe topic:kw"}},
+		{request: &kmsg.AlterShareGroupOffsetsRequest{GroupID: "kw.idle", Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{
+			{Topic: "kw", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{}}},
+		}}, rules: []string{"consume group:kw.idle", "consume topic:kw"}},
+		{request: &kmsg.DeleteShareGroupOffsetsRequest{GroupID: "kw.idle", Topics: []kmsg.DeleteShareGroupOffsetsRequestTopic{{Topic: "kw"}}},
+			rules: []string{"alter group:kw.idle", "consume topic:kw"}},
+		{request: kafkaconn.ChangeGroupConfigs("kw:set", kmsg.IncrementalAlterConfigOpSet, "errors.deadletterqueue.topic.name=kw-failed"),
+			rules: []string{"kafka:alter-configs group:kw:set", "consume topic:kw", "produce topic:kw-failed", "create topic:kw-failed"}},
+
 		// Transactions.
 		{request: &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorType: 1, CoordinatorKey: "kw-1"}, rules: []string{"describe transaction:kw-1"}},
 		{request: stale.Init(time.Minute), rules: []string{"produce transaction:kw->"}},
@@ -181,6 +199,43 @@ func tryKafka(w *world) {
 	revokeAtKafka(w)
 	revokeKafkaMember(w)
 	followRulesWithRegex(w)
+	tryShareSessions(w)
+}
+
+// tryShareSessions changes the rules of a share consumer, and of the owner of its dead letters.
+func tryShareSessions(w *world) {
+	w.do("TOPIC CREATE kw-jobs")
+	w.do("SEND kw-jobs first")
+	u := w.add("kw-worker", "consume group:kw-jobs", "consume topic:kw-jobs")
+	owner := w.add("kw-owner", "create group:kw-jobs", "produce,create topic:kw-rejected")
+	w.allowed(owner, "+OK", "GROUP CREATE kw-jobs share=records ack=explicit dead_letter=kw-rejected")
+	m := &kafkaconn.Worker{Group: "kw-jobs", ID: "m", Topics: []string{"kw-jobs"}}
+	harness.Eventually(w.T, "the member has joined", func() bool {
+		return slices.ContainsFunc(w.brokers, func(b *broker) bool { return m.Follow(w.dialKafka(b, u).Ask(m.Heartbeat())) == "" })
+	})
+	leader, _ := strconv.Atoi(w.field(w.do("TOPIC INFO kw-jobs"), "leader"))
+	c := w.dialKafka(w.brokers[leader-1], u)
+	harness.Eventually(w.T, "the member has the record", func() bool { return m.Follow(c.Ask(m.Fetch(1, time.Second))) == "0#1" })
+	w.acl("DELETE", u, "consume topic:kw-jobs")
+	w.do("SEND kw-jobs second")
+	for _, r := range []func() kmsg.Request{
+		func() kmsg.Request { return m.Acknowledge(kafkaconn.Accept(0)) },
+		func() kmsg.Request { return m.Fetch(1, time.Second) },
+	} {
+		if got := m.Follow(c.Ask(r())); got != "TOPIC_AUTHORIZATION_FAILED" {
+			w.Errorf("without the permission on the topic, the member gets %q", got)
+		}
+	}
+	w.acl("ADD", u, "consume topic:kw-jobs")
+	harness.Eventually(w.T, "the member has the record again", func() bool { return m.Follow(c.Ask(m.Fetch(1, time.Second))) == "0#1" })
+	c.Send(m.Acknowledge(kafkaconn.Reject(0)))
+	harness.Eventually(w.T, "the dead letter waits for its owner's permission", func() bool {
+		return strings.Contains(w.do("GROUP INFO kw-jobs"), "user kw-owner lacks the permission consume on topic")
+	})
+	w.acl("ADD", owner, "consume topic:kw-jobs")
+	harness.Eventually(w.T, "the dead letter is stored", func() bool { return w.field(w.do("GROUP INFO kw-jobs"), "given_up") == "1" })
+	w.acl("DELETE", u, "consume group:kw-jobs")
+	harness.Eventually(w.T, "the member is expelled", func() bool { return w.field(w.do("GROUP INFO kw-jobs"), "members") == "0" })
 }
 
 // exceedACLs tries what our nearest actions permit beyond Kafka's operations, and the reverse.

@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/share"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/txnrun"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call/calltest"
 	"github.com/trunkline-mq/trunkline/server/internal/txn"
@@ -59,6 +60,34 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Result(t, callFollow.remote, []string{"g"}, `["g"]`)
 	calltest.Result(t, callImport.remote, importReply{Term: 7}, `{"term":7}`)
 	calltest.Result(t, callAnnounce.remote, termReply{7}, `{"term":7}`)
+}
+
+func TestCallsForKafkaGroupsKeepTheirJSON(t *testing.T) {
+	command := func(kind, fields string) string {
+		return `{"name":"groups","topic":"","groups":{"kind":"` + kind + `","home":1,` + fields + `}}`
+	}
+	calltest.Command(t, callConfigure.remote, configureArgs{target{1}, coordinator.KafkaChange{Name: "g", DryRun: true, IsShare: true, Owner: "u"}},
+		command("configure", `"name":"g","dry_run":true,"share":true,"owner":"u"`))
+	calltest.Result(t, callConfigure.remote, coordinator.KafkaConfigured{KafkaSettings: group.KafkaSettings{Session: 2}, Settings: map[string]string{"a": "b"}},
+		`{"session":2,"settings":{"a":"b"}}`)
+
+	records := group.Range{From: 2, To: 3}
+	origin := share.Origin{Run: 4, Stamp: 5}
+	part := share.Partition{
+		Partition: group.Partition{Topic: "t", ID: 1}, TopicID: "i", Epoch: 6, IsFetched: true, IsMoved: true,
+		Acks: []share.Ack{{Range: records, Type: share.Reject, Origin: origin}},
+	}
+	calltest.Command(t, callShare.remote, shareArgs{target{1}, share.Request{
+		Group: "g", Session: "s", Member: "m", Broker: 2, Seen: share.Mark{Run: 4, Delivery: 7}, Partitions: []share.Partition{part},
+		Limits: share.Limits{RecordsMax: 1, BytesMax: 2, Wait: 3}, Ending: share.Dropped,
+	}}, command("share", `"group":"g","session":"s","member":"m","broker":2,"seen":{"run":4,"delivery":7},"partitions":[{"Topic":"t","ID":1,`+
+		`"topic_id":"i","epoch":6,"fetched":true,"moved":true,"acks":[{"From":2,"To":3,"type":3,"run":4,"stamp":5}]}],`+
+		`"records_max":1,"bytes_max":2,"wait":3,"ending":2`))
+	calltest.Result(t, callShare.remote, share.Reply{
+		LockTime: 8, TimedOut: true, Failures: []share.Failure{{Index: 1, Code: "C", Text: "t"}},
+		Fetched: []share.Fetched{{Origin: origin, Acquired: []share.Acquired{{Range: records, Deliveries: 1}}, Bytes: 9}},
+	}, `{"mark":{"run":0,"delivery":0},"lock_time":8,"timed_out":true,"failures":[{"index":1,"code":"C","text":"t"}],`+
+		`"fetched":[{"index":0,"origin":{"run":4,"stamp":5},"acquired":[{"From":2,"To":3,"deliveries":1}],"bytes":9}]}`)
 }
 
 func TestCallsAboutTransactionsKeepTheirJSON(t *testing.T) {

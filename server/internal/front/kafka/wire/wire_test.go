@@ -108,7 +108,7 @@ func elements(v reflect.Value) (n int) {
 		for i := range v.NumField() {
 			n += elements(v.Field(i))
 		}
-	case v.Kind() == reflect.Slice && v.Type().Elem().Kind() != reflect.Uint8:
+	case v.Kind() == reflect.Slice && v.Type().Elem().Size() > 1:
 		for i := range v.Len() {
 			n += 1 + elements(v.Index(i))
 		}
