@@ -15,7 +15,7 @@ example = awk -v title="$(1)" '/^ *```/ { at = index($$0, "`"); shown = substr($
 
 # The examples of the manual are checked as files. Tests need no types.
 PYTHON_FILES = $(shell find clients internal packaging plugins protocol server -name '*.py' -not -path '*/node_modules/*') $(PYTHON_EXAMPLES:%=bin/tools/%)
-PYTHON_EXAMPLES := worker.py receipts.py batch.py
+PYTHON_EXAMPLES := worker.py receipts.py batch.py share.py
 lint-python: python-tools ## check the Python code with ruff and mypy
 	@for name in $(PYTHON_EXAMPLES); do \
 		$(call example,python $$name) >bin/tools/$$name && [ -s bin/tools/$$name ] || exit 1; done

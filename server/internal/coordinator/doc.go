@@ -20,7 +20,8 @@
 //	           ├── pendingSet     positions and acknowledgements of open transactions
 //	           ├── progress       offsetProgress or recordProgress
 //	           └── sender         delivers records to queue subscriptions, by the rules of a dispatcher
-//	                └── deadLetters
+//	                ├── deadLetters
+//	                └── shareSessions
 //
 // # Consumer groups
 //
@@ -54,6 +55,13 @@
 // (owner.go). group/pace.go adapts the window of a member to its speed, and group/suspects.go decides
 // whether a crash or timeout is the failure of a record. A publish does not wake the consumers that wait for other
 // subjects (wake.go).
+//
+// # Share groups
+//
+// A share consumer of Kafka is a Member that only keeps its topics subscribed (sharemember.go). Each of its share sessions,
+// one for each leader, is a Consumer of the sender (sharesession.go). A request applies and stores its acknowledgements
+// (shareack.go), and waits for the sender's next round with records (sharefetch.go). Package share has the messages. Neither
+// members nor sessions are stored.
 //
 // # Transactions
 //
