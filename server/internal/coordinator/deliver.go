@@ -284,14 +284,15 @@ func (s *sender) sendLocked(p *sharedPartition, from *source.Source, now time.Ti
 			return false
 		}
 		m := s.consumers[id]
-		s.out = Delivery{Log: p.log, Offset: from.Offset, Record: &from.Record, sender: s, part: p, from: from}
+		out := &s.replies.out
+		*out = Delivery{Log: p.log, Offset: from.Offset, Record: &from.Record, sender: s, part: p, from: from}
 		if !m.isShareSession {
-			s.out.Reply = s.subjectLocked(p, from)
+			out.Reply = s.subjectLocked(p, from)
 		}
-		s.out.Number = s.replies.delivered + 1
-		s.out.Generation = p.stamp
-		s.out.Explicit = s.group.set.Records.Explicit
-		sent := m.receiver.Send(&s.out)
+		out.Number = s.replies.delivered + 1
+		out.Generation = p.stamp
+		out.Explicit = s.group.set.Records.Explicit
+		sent := m.receiver.Send(out)
 		if sent == Ended && s.group.dispatch.isPacedLocked(s, m) { // Leave or Disconnect follows, which has the reason for the end
 			sent = Full
 		}

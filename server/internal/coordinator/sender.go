@@ -32,7 +32,6 @@ type sender struct {
 
 	wake    chan struct{} // one element: the goroutine has something to do
 	running bool
-	out     Delivery // that is being sent
 
 	parts    partitionTable
 	filter   source.Filter
@@ -54,8 +53,9 @@ type saving struct {
 	waiting []func(*errcode.Error) // for the next changes to be stored
 }
 
-// replies is what reply subjects are made of, see subjectLocked.
+// replies is what deliveries and their reply subjects are made of, see subjectLocked.
 type replies struct {
+	out       Delivery          // that is being sent
 	streams   map[string]string // names of topics by their names in reply subjects
 	subjects  jetstream.SubjectWriter
 	delivered uint64 // deliveries in this term

@@ -171,19 +171,37 @@ func (g *Group) renewShareMemberLocked(m *shareMember, r *ShareHeartbeat) *errco
 		return fault
 	}
 	now := time.Now()
+	assignment := g.env.partitionsOf(profile.Names, r.MayDescribe)
+	hasNewTopic := m.noteCreatedLocked(assignment)
 	m.profile = profile
 	m.renewed = now
 	s := cmp.Or(g.native.sessions[r.Member], &session{joined: now, refusal: r.Refusal})
 	s.client = answer.Client{Address: profile.Address, Name: profile.Client}
 	s.timeout = g.set.Kafka.InEffect().Session
-	if g.native.members[r.Member] == nil || !slices.Equal(g.topics.patterns[r.Member], patterns) {
+	if g.native.members[r.Member] == nil || hasNewTopic || !slices.Equal(g.topics.patterns[r.Member], patterns) {
 		g.native.addLocked(r.Member, m, s, patterns)
 		g.registry.joined.add(g)
 		g.updateTopicsLocked(now)
 	}
 	g.scheduleLocked(s.timeout / checksPerSession)
-	m.assignLocked(g.env.partitionsOf(profile.Names, r.MayDescribe))
+	m.assignLocked(assignment)
 	return nil
+}
+
+// noteCreatedLocked has the topics read from their first record that have appeared during the member's subscription, and
+// reports whether there are any. The topicWatcher does that too, but the start must be stored before the assignment.
+func (m *shareMember) noteCreatedLocked(next []group.TopicPartitions) (found bool) {
+	assigned := make(map[string]bool, len(m.assignment))
+	for _, t := range m.assignment {
+		assigned[t.ID] = true
+	}
+	for _, t := range next {
+		if !assigned[t.ID] && slices.Contains(m.profile.Names, t.Name) {
+			m.sessions.sender.topics.noteCreatedLocked(t.ID)
+			found = true
+		}
+	}
+	return found
 }
 
 // partitionsOf returns all partitions of the topics that exist and are allowed.

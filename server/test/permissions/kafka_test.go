@@ -100,10 +100,28 @@ func kafkaRows() []kafkaRow {
 		{request: &kmsg.ListGroupsRequest{Version: 5}},
 		{request: &kmsg.DeleteGroupsRequest{Version: 2, Groups: []string{"kw.g"}}, rules: []string{"delete group:kw.g"}},
 
-		// Share groups. Their sessions are in tryShareSessions.
+		// Transactions.
+		{request: &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorType: 1, CoordinatorKey: "kw-1"}, rules: []string{"describe transaction:kw-1"}},
+		{request: stale.Init(time.Minute), rules: []string{"produce transaction:kw->"}},
+		{request: stale.AddPartition("kw", 0), rules: []string{"produce transaction:kw-1", "produce topic:kw"}},
+		{request: stale.Produce("kw", 0, "x"), rules: []string{"produce transaction:kw-1", "produce topic:kw"}},
+		{request: stale.AddGroup("kw.g"), rules: []string{"produce transaction:kw-1", "consume group:kw.g"}},
+		{request: stale.CommitOffset("kw.g", "kw", 0), rules: []string{"produce transaction:kw-1", "consume group:kw.g"}},
+		{request: stale.End(true), rules: []string{"produce transaction:kw-1"}},
+		{request: &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{"kw-1"}}, rules: []string{"describe transaction:kw-1"}},
+		{request: kmsg.NewPtrListTransactionsRequest()},
+		{request: &kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{{Topic: "kw", Partitions: []int32{0}}}},
+			rules: []string{"consume topic:kw"}},
+	}
+}
+
+// shareRows returns the rows of share groups. tryShareSessions has the permissions on the topics of a session.
+func shareRows() []kafkaRow {
+	return []kafkaRow{
 		{request: (&kafkaconn.Worker{Group: "kw.share", ID: "m", Topics: []string{"kw"}}).Heartbeat(),
 			rules: []string{"consume group:kw.share", "describe topic:kw"}},
-		{request: (&kafkaconn.Worker{Group: "kw:share", ID: "m", Topics: []string{"kw"}}).Leave(), rules: []string{"consume group:kw:share", "consume topic:kw"}},
+		{request: (&kafkaconn.Worker{Group: "kw:share", ID: "m", Topics: []string{"kw"}}).Leave(),
+			rules: []string{"consume group:kw:share", "consume topic:kw"}},
 		{request: (&kafkaconn.Worker{Group: "kw.share", ID: "m"}).Fetch(1, 0), rules: []string{"consume group:kw.share"}},
 		{request: (&kafkaconn.Worker{Group: "kw:share", ID: "m"}).Acknowledge(), rules: []string{"consume group:kw:share", "consume topic:kw"}},
 		{request: &kmsg.ShareGroupDescribeRequest{Version: 1, GroupIDs: []string{"kw.share"}}, rules: []string{"describe group:kw.share"}},
@@ -117,19 +135,6 @@ func kafkaRows() []kafkaRow {
 			rules: []string{"alter group:kw.idle", "consume topic:kw"}},
 		{request: kafkaconn.ChangeGroupConfigs("kw:set", kmsg.IncrementalAlterConfigOpSet, "errors.deadletterqueue.topic.name=kw-failed"),
 			rules: []string{"kafka:alter-configs group:kw:set", "consume topic:kw", "produce topic:kw-failed", "create topic:kw-failed"}},
-
-		// Transactions.
-		{request: &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorType: 1, CoordinatorKey: "kw-1"}, rules: []string{"describe transaction:kw-1"}},
-		{request: stale.Init(time.Minute), rules: []string{"produce transaction:kw->"}},
-		{request: stale.AddPartition("kw", 0), rules: []string{"produce transaction:kw-1", "produce topic:kw"}},
-		{request: stale.Produce("kw", 0, "x"), rules: []string{"produce transaction:kw-1", "produce topic:kw"}},
-		{request: stale.AddGroup("kw.g"), rules: []string{"produce transaction:kw-1", "consume group:kw.g"}},
-		{request: stale.CommitOffset("kw.g", "kw", 0), rules: []string{"produce transaction:kw-1", "consume group:kw.g"}},
-		{request: stale.End(true), rules: []string{"produce transaction:kw-1"}},
-		{request: &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{"kw-1"}}, rules: []string{"describe transaction:kw-1"}},
-		{request: kmsg.NewPtrListTransactionsRequest()},
-		{request: &kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{{Topic: "kw", Partitions: []int32{0}}}},
-			rules: []string{"consume topic:kw"}},
 	}
 }
 
@@ -161,7 +166,7 @@ func (w *world) isRefusedAtKafka(u user, row kafkaRow) (refused bool) {
 func tryKafka(w *world) {
 	w.do("TOPIC CREATE kw")
 	covered := map[kmsg.Key]bool{kmsg.ApiVersions: true, kmsg.SASLHandshake: true, kmsg.SASLAuthenticate: true} // they precede the login
-	for _, row := range kafkaRows() {
+	for _, row := range slices.Concat(kafkaRows(), shareRows()) {
 		key := kmsg.Key(row.request.Key())
 		covered[key] = true
 		stranger := kafkaconn.New(w.T, w.connect(w.at.Kafka))

@@ -98,7 +98,8 @@ func TestShareGroupKeepsConfirmedAcknowledgementsWhenABrokerEnds(t *testing.T) {
 				w := startShareGroup(t, 3, "ack_wait=10m")
 				all := w.cluster.Brokers
 				coordinator := scenario.Coordinator(t, all, "workers")
-				w.Partition = int32(slices.IndexFunc(scenario.LeadersOf(t, all[0], "jobs"), func(id int) bool { return (id == coordinator.ID) == row.leadsToo }))
+				isWanted := func(leader int) bool { return (leader == coordinator.ID) == row.leadsToo }
+				w.Partition = int32(slices.IndexFunc(scenario.LeadersOf(t, all[0], "jobs"), isWanted))
 				w.publish("a", "b", "c")
 				ended := w.connect(all...)
 				w.expectFetch("0#1 1#1 2#1")
