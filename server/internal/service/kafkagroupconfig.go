@@ -47,6 +47,9 @@ func (k groupConfig) isTime() bool { return strings.HasSuffix(k.name, ".ms") }
 // describe returns the configuration of a group with these settings.
 func (k groupConfig) describe(settings map[string]string) setting.KafkaConfig {
 	c := setting.KafkaConfig{Name: k.name, Value: k.usual, Default: k.usual, BrokerName: "group." + k.name, Setting: k.setting, Type: k.kind}
+	if k.kind != setting.KafkaInt { // Kafka's brokers have configurations only for the numbers
+		c.BrokerName = k.name
+	}
 	text, isStored := settings[k.setting]
 	if d, err := address.ParseDuration(text); err == nil && k.isTime() {
 		text = fmt.Sprint(d.Milliseconds())
