@@ -24,6 +24,8 @@ const (
 	openingEpoch, closingEpoch = 0, -1
 	// shareSessionsMax limits the sessions of a connection. Clients have one.
 	shareSessionsMax = 64
+	// shareMemberBytesMax is Kafka's limit for the member id of a session: the length of a UUID.
+	shareMemberBytesMax = 36
 	// shareWaitMax is below requestTime, and leaves time for the acknowledgements.
 	shareWaitMax = 15 * time.Second
 	// shareBytesMax and shareRecordsMax limit a response, because it passes through the connection between two brokers.
@@ -51,6 +53,9 @@ func refuseShare(code *kerr.Error, text string) *shareRefusal { return &shareRef
 func (c *conn) shareSessionOf(ctx context.Context, key shareKey, epoch int32, mayOpen bool) (*shareSession, *shareRefusal) {
 	if key.group == "" || key.member == "" {
 		return nil, refuseShare(kerr.InvalidRequest, "the group id and the member id must not be empty")
+	}
+	if len(key.member) > shareMemberBytesMax {
+		return nil, refuseShare(kerr.InvalidRequest, "the member id must not be longer than a UUID")
 	}
 	name := group.FromKafka(key.group)
 	if err := c.client.AuthorizeShare(name); err != nil {

@@ -191,9 +191,11 @@ func (c *conn) deleteShareGroupOffsets(ctx context.Context, r *kmsg.DeleteShareG
 		return res
 	}
 	for _, o := range ask.Topics {
-		res.Topics = append(res.Topics, kmsg.DeleteShareGroupOffsetsResponseTopic{
-			Topic: o.Topic, TopicID: topicID(c.client.TopicID(o.Topic)), ErrorCode: code(o.Err), ErrorMessage: message(o.Err),
-		})
+		t := kmsg.DeleteShareGroupOffsetsResponseTopic{Topic: o.Topic, ErrorCode: code(o.Err), ErrorMessage: message(o.Err)}
+		if o.Err == nil {
+			t.TopicID = topicID(c.client.TopicID(o.Topic))
+		}
+		res.Topics = append(res.Topics, t)
 	}
 	return res
 }

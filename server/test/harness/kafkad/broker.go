@@ -98,6 +98,7 @@ func configure(t testing.TB, j *Java, controller string, settings []string) *Bro
 		"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT", "log.dirs=" + b.Data,
 		"auto.create.topics.enable=false", "num.partitions=1", "default.replication.factor=1", "offsets.topic.replication.factor=1",
 		"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1",
+		"share.coordinator.state.topic.replication.factor=1", "share.coordinator.state.topic.min.isr=1",
 		"log.retention.ms=-1", "num.network.threads=1", "num.io.threads=2", "log.cleaner.enable=false", strings.Join(settings, "\n"), "",
 	}, "\n")
 	if err := os.WriteFile(b.config, []byte(strings.ReplaceAll(text, Listeners, listeners)), 0o644); err != nil {

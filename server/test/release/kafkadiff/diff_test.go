@@ -76,8 +76,12 @@ func compare(t *testing.T, both [2]*script, differences map[string]string) {
 				known, found[name] = true, found[name] || ours != theirs
 			}
 		}
-		if ours != theirs && !known {
-			t.Errorf("%s\nKafka:     %s\nTrunkline: %s", ours.name, theirs.answer, ours.answer)
+		report := t.Errorf
+		if known {
+			report = t.Logf
+		}
+		if ours != theirs {
+			report("%s\nKafka:     %s\nTrunkline: %s", ours.name, theirs.answer, ours.answer)
 		}
 	}
 	for name := range differences {
