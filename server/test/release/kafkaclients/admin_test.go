@@ -147,12 +147,14 @@ func TestAdminGetsAnAnswerOrARefusalForEveryCall(t *testing.T) {
 		"clientInstanceId":               "IllegalStateException", // the client's telemetry is off
 		"removeMembersFromConsumerGroup": "UnknownMemberIdException",
 		"alterReplicaLogDirs":            "LogDirNotFoundException",
+		"describeShareGroups":            "GroupIdNotFoundException", // t is a consumer group
+		"alterShareGroupOffsets":         "GroupIdNotFoundException",
+		"deleteShareGroupOffsets":        "GroupIdNotFoundException",
 		"deleteShareGroups":              "GroupIdNotFoundException",
 		"deleteStreamsGroups":            "GroupIdNotFoundException",
 	}
 	for name := range strings.FieldsSeq(`abortTransaction addRaftVoter removeRaftVoter describeMetadataQuorum unregisterBroker updateFeatures electLeaders
-		createDelegationToken renewDelegationToken expireDelegationToken describeDelegationToken
-		describeShareGroups alterShareGroupOffsets listShareGroupOffsets deleteShareGroupOffsets describeStreamsGroups`) {
+		createDelegationToken renewDelegationToken expireDelegationToken describeDelegationToken describeStreamsGroups`) {
 		want[name] = "UnsupportedVersionException"
 	}
 	out, _ := java.Run(t, "", "testdata/EveryCall.java", s.Kafka, loginFile(t, "root"))

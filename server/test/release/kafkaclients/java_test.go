@@ -45,9 +45,6 @@ func TestJavaReportsMissingFeaturesAndEnds(t *testing.T) {
 	java, s := kafkad.Find(t), start(t)
 	s.play(t, `$ trunkline topic create orders > /dev/null && trunkline group create orders:workers --set share=records > /dev/null`)
 	for _, row := range []struct{ name, command, want string }{
-		// The client throws at its next poll. The console's share consumer logs the error, but polls without a timeout.
-		{"share groups", "ShareConsumerPerformance --topic orders --num-records 1 --timeout 600000",
-			"UnsupportedVersionException: The cluster does not support the share group protocol"},
 		{"a group that shares records",
 			"consumer.ConsoleConsumer --topic orders --group orders:workers --command-property group.protocol=consumer", "share=records"},
 		{"ACLs without users", "AclCommand --list", "this server has no users"},
