@@ -68,18 +68,19 @@ func meantGroup(ctx context.Context, c *trunkline.Client, name string, err error
 }
 
 const groupSettingsHelp = `  share               How members share the work. With partitions, each partition belongs to one member. With records,
-                      each record goes to any one queue subscriber. Cannot be altered. Default: partitions.
+                      each record goes to any one queue subscriber or Kafka share consumer. Cannot be altered.
+                      Default: partitions.
   start               Where the group begins in topics that exist when it first reads them: earliest or latest.
                       Default: earliest.
   inactive_threshold  Time without members after which the group is deleted, such as 7d. Default: -1, never.
-  session_timeout     Time without a heartbeat after which a Kafka consumer with group.protocol=consumer loses its
-                      partitions. Default: 45s.
+  session_timeout     Time without a heartbeat after which a Kafka share consumer, or a consumer with
+                      group.protocol=consumer, is removed from the group. Default: 45s.
   heartbeat_interval  Time between the heartbeats of such a consumer. Default: 1s.
 
 With share=records:
 
   ack                 With none, a record counts as processed when it is sent. With explicit, a member must
-                      acknowledge it. Default: none.
+                      acknowledge it, which Kafka share consumers need. Default: none.
   max_ack_pending     Maximum number of records in flight. Default: 1000.
   filter              Subjects or patterns, such as sensors.*.temp,lights. Only their records are delivered, from a topic
                       that records subjects. Default: all.
