@@ -22,13 +22,21 @@ const (
 	sharedPartitions = 3
 )
 
-// role is a row of the concurrent clients. Two clients play each role of a scenario, beside its steps.
+// role is a row of the concurrent clients. Its clients run beside the steps of a scenario.
 type role struct {
 	name      string
 	publishes bool
+	queue     string // its group, if that shares records
 	prepare   func(*call) error            // may be nil; it may be repeated
 	start     func(*client) func() error   // returns the client's turn, which makes a few requests
 	finished  func(*call, model.Log) error // may be nil; returns an error while records remain to be processed
+}
+
+func (r *role) clients() int {
+	if r.queue != "" {
+		return len(queueProtocols)
+	}
+	return 2
 }
 
 var roles = []*role{
@@ -115,7 +123,7 @@ func (w *world) startClients() {
 		if r.prepare != nil {
 			w.insist(l.topic, "prepare the "+r.name, r.prepare)
 		}
-		for index := range 2 {
+		for index := range r.clients() {
 			own := &world{plan: plan{brokers: w.brokers}, t: w.t, cluster: w.cluster, tokens: maps.Clone(w.tokens)}
 			c := &client{call: own.asAdmin(l.topic), load: l, role: r, index: index, wake: make(chan struct{}, 1), kafkas: map[string]*kafkaConn{}}
 			c.Rand = rand.New(rand.NewPCG(w.variant, uint64(len(l.clients))))
@@ -237,7 +245,9 @@ func (w *world) finishClients() {
 				return r.finished(c, log)
 			})
 		}
-		w.count(r.name)
+		if r.queue == "" || l.haveAllWorked(r) {
+			w.count(r.name)
+		}
 	}
 	w.stopClients()
 	w.checkHistory(log)

@@ -280,6 +280,8 @@ func (w *world) targetIndex(s step) int {
 	case s.strike.target == atTransactions:
 		lookup.CoordinatorType = 1
 		lookup.CoordinatorKey = (&call{world: w, step: s}).transactionID()
+	case s.topic.name == sharedTopic:
+		lookup.CoordinatorKey = s.key
 	case s.action.parts&withWorkers != 0:
 		lookup.CoordinatorKey = s.topic.workers()
 	}

@@ -49,6 +49,14 @@ func (c *kafkaConn) askAll(requests ...kmsg.Request) (answers []kmsg.Response, _
 	return answers, nil
 }
 
+// exchange returns the answer even if it has error codes.
+func (c *kafkaConn) exchange(request kmsg.Request) (kmsg.Response, error) {
+	timeout := time.AfterFunc(requestTimeout, func() { _ = c.Close() })
+	defer timeout.Stop()
+	c.Send(request)
+	return c.Receive()
+}
+
 func (c *kafkaConn) receive() (kmsg.Response, error) {
 	answer, err := c.Receive()
 	if err != nil {

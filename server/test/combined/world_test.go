@@ -72,6 +72,7 @@ func play(t *testing.T, p plan, j *journal) {
 		w.switchOver()
 		return
 	}
+	w.failOverQueues()
 	for _, s := range p.steps {
 		w.runStep(s)
 	}
