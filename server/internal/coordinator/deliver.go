@@ -42,7 +42,7 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition, turns *tier.Tu
 	}
 	begin := time.Now()
 	now := begin
-	for n := 0; n < roundRecords || s.members.IsInRun(p.name); n++ {
+	for n := 0; n < roundRecords || n < roundRecordsInRun && s.members.IsInRun(p.name); n++ {
 		from, at, ok := s.nextLocked(p)
 		if !ok || p.removed || ctx.Err() != nil {
 			return

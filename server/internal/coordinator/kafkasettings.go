@@ -34,7 +34,7 @@ func (c *Coordinator) ConfigureKafka(ctx context.Context, r KafkaChange) (result
 	change := func(s *group.Settings) *errcode.Error { return cmp.Or(r.Changes.Apply(s.Set), s.CheckFor(r.Name)) }
 	set := group.DefaultSettings()
 	if r.IsShare {
-		set = group.ShareSettings()
+		set = c.env.shareSettings(r.Name)
 	}
 	g, err := c.groups.lookup(ctx, r.Name)
 	if err == nil {

@@ -105,6 +105,9 @@ func (s *sender) alterLocked(before group.Rules) {
 	s.setMembers()
 	s.api.pauseEnd = newAPIConsumer(&s.group.meta).pauseEnd
 	set := s.group.set.Records
+	for _, session := range s.shares.byID {
+		session.fetch.endLocked() // the group may not admit share consumers any more
+	}
 	for _, p := range s.parts.list {
 		if set.Explicit == before.Explicit && set.KeyOrder == before.KeyOrder {
 			p.records.SetRules(s.group.set.Rules())
@@ -152,6 +155,8 @@ func (s *sender) tickLocked() {
 const (
 	// roundRecords is how many records of one partition are sent before the next partition has its turn.
 	roundRecords = 256
+	// roundRecordsInRun replaces roundRecords while a share session's fetch is being filled.
+	roundRecordsInRun = 2000
 	// saveDelay is how long progress is gathered before it is stored. After a crash so much is delivered again.
 	saveDelay = 10 * time.Millisecond
 	// saveRetry is the pause after progress could not be stored, for example while the disk is full.

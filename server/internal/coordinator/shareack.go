@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -142,6 +143,10 @@ func (s *sender) awaitLettersLocked(p *sharedPartition, acks []share.Ack) chan *
 		s.letters.awaitLocked(p, &report)
 	}
 	return outcomes
+}
+
+func (a *shareAcks) awaitsLetters() bool {
+	return slices.ContainsFunc(a.applied, func(one appliedAcks) bool { return one.letters != nil })
 }
 
 // storeLocked stores the progress at once, so that the reply does not wait for the sender's goroutine.

@@ -86,8 +86,19 @@ func (c *Coordinator) ensureShareGroup(ctx context.Context, name string) (*Group
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.env.stateLog.Timeout())
 	defer cancel()
-	g, _, fault := c.groups.ensure(ctx, catalog.Group{Name: name, Settings: group.ShareSettings().Text(), Transient: true})
+	g, _, fault := c.groups.ensure(ctx, catalog.Group{Name: name, Settings: c.env.shareSettings(name).Text(), Transient: true})
 	return g, fault
+}
+
+// shareSettings returns the settings of a new share group. The queue of a stream that deletes finished messages gets no
+// delivery limit, because it has no topic for dead letters, and its other workers do not expect a limit.
+func (env *environment) shareSettings(name string) group.Settings {
+	set := group.ShareSettings()
+	topic, _, isScoped := strings.Cut(name, ":")
+	if t := env.topics.lookup(topic); isScoped && t != nil && t.Meta.IsQueue() {
+		set.Records.DeliverMax = 0
+	}
+	return set
 }
 
 // checkShareLocked returns an error unless share consumers can use the group.
@@ -182,6 +193,9 @@ func (g *Group) renewShareMemberLocked(m *shareMember, r *ShareHeartbeat) *errco
 		g.native.addLocked(r.Member, m, s, patterns)
 		g.registry.joined.add(g)
 		g.updateTopicsLocked(now)
+		if len(assignment) < len(profile.Names) { // the next coordinator must also read a later topic from its first record
+			g.saveLocked(group.Save{Members: true}, nil)
+		}
 	}
 	g.scheduleLocked(s.timeout / checksPerSession)
 	m.assignLocked(assignment)

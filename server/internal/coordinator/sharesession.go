@@ -50,7 +50,8 @@ func (c *Coordinator) Share(ctx context.Context, r *share.Request) (share.Reply,
 	fetch.await(ctx, c.env.ctx.Done())
 	reply := g.endShare(fetch)
 	reply.Failures = acks.await(ctx)
-	if len(reply.Fetched) > 0 && !acks.isStored { // another coordinator may have confirmed that these records are done
+	reply.TimedOut = reply.TimedOut || r.RecordsMax > 0 && acks.awaitsLetters() // so that the session fetches again
+	if len(reply.Fetched) > 0 && !acks.isStored {                               // another coordinator may have confirmed that these records are done
 		fault = c.env.stateLog.CheckRole(ctx)
 	}
 	return reply, fault
@@ -105,7 +106,7 @@ func (g *Group) beginShare(r *share.Request) (*shareAcks, *shareFetch, *errcode.
 	var fetch *shareFetch
 	if r.Ending != share.Continues {
 		session.endLocked(r.Ending, now)
-	} else if r.RecordsMax > 0 {
+	} else if r.RecordsMax > 0 && !acks.awaitsLetters() { // the locks of new records could expire during that wait
 		fetch = session.beginFetchLocked(r, now)
 	}
 	acks.storeLocked(s)

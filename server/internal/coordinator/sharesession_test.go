@@ -172,7 +172,7 @@ func TestShareDoesNotConfirmARejectionWithoutItsDeadLetter(t *testing.T) {
 		f.group().set.Records.DeadLetter = "failed"
 		f.group().sender.letters.storing = true // no goroutine stores the letter
 		f.group().mu.Unlock()
-		f.expect("rejection", s.call(0, s.ack(0, share.Reject)), errcode.StorageUnknown)
+		f.expect("rejection, and no records that would wait for it", s.call(1, s.ack(0, share.Reject)), errcode.StorageUnknown)
 		f.expectStored("0")
 	})
 }
@@ -201,6 +201,14 @@ func TestShareEndsTheWaitOfASessionThatHoldsUpOthers(t *testing.T) {
 		begin := time.Now()
 		f.expect("second fetch", s.call(9), "")
 		f.expect("the wait is short", time.Since(begin) < 100*time.Millisecond, r.isShort)
+	})
+}
+
+func TestShareSettingsLimitDeliveriesUnlessTheStreamDeletesThem(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.expect("limit", f.c.env.shareSettings(groupName).Records.DeliverMax, 5)
+		makeWorkQueue(f)
+		f.expect("limit in a work queue", f.c.env.shareSettings(groupName).Records.DeliverMax, 0)
 	})
 }
 

@@ -133,6 +133,9 @@ type recordProgress struct{ sender *sender }
 
 func (rp recordProgress) restoreLocked(positions []group.StoredPosition, from *entry.State) {
 	rp.sender.restore(positions, from)
+	if _, isFixed := rp.fixedPattern(); !isFixed && len(from.Topics) > 0 {
+		rp.sender.topics.restorePatternsLocked(from.Topics)
+	}
 }
 
 func (rp recordProgress) resumeLocked(at group.Partition, log *commitlog.Partition) {

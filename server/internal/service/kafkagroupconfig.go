@@ -102,6 +102,15 @@ func findGroupConfig(name string) (groupConfig, *errcode.Error) {
 	return groupConfig{}, errcode.New(errcode.BadSetting, fmt.Sprintf("a group has no configuration %.64q here", name), advice)
 }
 
+// ShareSettingOf translates one of Kafka's group configurations for a mirror. The key is empty if it needs no setting.
+func ShareSettingOf(name, value string) (request.Setting, *errcode.Error) {
+	k, err := findGroupConfig(name)
+	if err != nil {
+		return request.Setting{}, err
+	}
+	return k.translate(setting.KafkaChange{Op: setting.KafkaSet, Name: name, Value: value})
+}
+
 // storedGroupSettings returns the settings of a group, and whether it is a share group. A missing group has none.
 func (a groupAdmin) storedGroupSettings(ctx context.Context, name string) (_ map[string]string, isShare bool, _ *errcode.Error) {
 	if err := group.CheckName(name); err != nil {
@@ -146,6 +155,10 @@ func (a groupAdmin) alterGroupConfigs(ctx context.Context, r AlterGroupConfigs) 
 			return err
 		}
 		for _, c := range present {
+			if c.IsSet && strings.Contains(r.Name, ":") && !strings.HasPrefix(c.Name, "consumer.") {
+				return errcode.New(errcode.BadSetting, fmt.Sprintf("AlterConfigs would reset %s for all workers of the queue %s", c.Name, r.Name),
+					"use IncrementalAlterConfigs, as kafka-configs.sh does")
+			}
 			if c.IsSet {
 				changes = slices.Insert(slices.Clone(changes), 0, setting.KafkaChange{Op: setting.KafkaDelete, Name: c.Name})
 			}

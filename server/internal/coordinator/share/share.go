@@ -92,7 +92,7 @@ type Partition struct {
 type Reply struct {
 	Mark     Mark          `json:"mark"`
 	LockTime time.Duration `json:"lock_time"`           // for the acknowledgement of a record
-	TimedOut bool          `json:"timed_out,omitempty"` // there were no records during the whole wait
+	TimedOut bool          `json:"timed_out,omitempty"` // it has no records, and the session may wait further
 	Failures []Failure     `json:"failures,omitempty"`
 	Fetched  []Fetched     `json:"fetched,omitempty"`
 }

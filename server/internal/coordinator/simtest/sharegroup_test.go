@@ -201,6 +201,45 @@ func TestShareGroupBeginsEachTopicByItsStartAndForgetsDeletedOffsets(t *testing.
 	})
 }
 
+func TestShareGroupReadsATopicThatIsCreatedAfterARestartFromItsStart(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		w := startShareGroup(t, 1, "")
+		b := w.cluster.Broker(1)
+		w.Topics = []string{"later"}
+		w.join(b)
+		b.Stop()
+		b.Start()
+		w.command("SEND later first")
+		<-time.After(time.Second)
+		w.join(b)
+		w.connect(b)
+		w.expectFetch("0#1")
+	})
+}
+
+func TestShareRequestsBeyondTheirLimitsAreRefused(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		w := startShareGroup(t, 1, "")
+		w.connect(w.cluster.Brokers...)
+		for first := int32(0); first < 50_000; first += 10_000 {
+			r := w.Fetch(0, 0)
+			for id := range int32(10_000) {
+				r.Topics[0].Partitions = append(r.Topics[0].Partitions, kmsg.ShareFetchRequestTopicPartition{Partition: first + id})
+			}
+			w.expect(r, "")
+		}
+		w.expect(w.Fetch(0, 0), "SHARE_SESSION_LIMIT_REACHED")
+
+		w.command("GROUP CREATE jobs:workers share=records ack=explicit")
+		replacement := &kmsg.AlterConfigsRequest{
+			Resources: []kmsg.AlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "jobs:workers"}},
+		}
+		if kafkaconn.Code(w.conn.Ask(replacement)) == 0 {
+			t.Error("AlterConfigs gives a queue a delivery limit that it has not named")
+		}
+	})
+}
+
 func TestShareMemberEndsWithItsSessionTimeout(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		w := startShareGroup(t, 1, "session_timeout=10s")

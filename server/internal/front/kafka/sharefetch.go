@@ -66,7 +66,7 @@ func (c *conn) shareSessionOf(ctx context.Context, key shareKey, epoch int32, ma
 	switch {
 	case epoch == openingEpoch && mayOpen:
 		c.endShareSession(ctx, key, false) // clients drop the records of the former session
-		if len(c.shares) >= shareSessionsMax {
+		if len(c.shares) >= shareSessionsMax || c.shareBytes() > c.tuned.Pending {
 			return nil, refuseShare(kerr.ShareSessionLimitReached, "this connection has too many share sessions")
 		}
 		s = &shareSession{ShareSession: c.client.NewShareSession(name, key.member)}
@@ -77,6 +77,9 @@ func (c *conn) shareSessionOf(ctx context.Context, key shareKey, epoch int32, ma
 		return nil, refuseShare(kerr.ShareSessionNotFound, "this connection has no such share session")
 	case epoch == closingEpoch:
 		delete(c.shares, key)
+	case c.shareBytes() > c.tuned.Pending:
+		c.endShareSession(ctx, key, true)
+		return nil, refuseShare(kerr.ShareSessionLimitReached, "the share sessions of this connection need more memory than limits.pending")
 	case epoch != s.epoch:
 		return nil, refuseShare(kerr.InvalidShareSessionEpoch, "the share session expects another epoch")
 	}
@@ -99,12 +102,13 @@ func (c *conn) endShareSessions() {
 }
 
 // keepSessions counts the memory that the connection keeps between fetches.
-func (c *conn) keepSessions() {
-	bytes := c.client.FetchBytes()
+func (c *conn) keepSessions() { c.memory.keep(c.client.FetchBytes() + c.shareBytes()) }
+
+func (c *conn) shareBytes() (bytes int) {
 	for _, s := range c.shares {
 		bytes += s.Bytes()
 	}
-	c.memory.keep(bytes)
+	return bytes
 }
 
 func shareKeyOf(id, member *string) shareKey {
