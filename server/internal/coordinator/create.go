@@ -60,12 +60,17 @@ func (c *Coordinator) Alter(ctx context.Context, name, owner string, change func
 
 // alter also replaces what JetStream's API has stored, unless next.Consumer is nil.
 func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func(*group.Settings) *errcode.Error) *errcode.Error {
-	name := next.Name
-	consumer := next.Consumer
-	g, fault := c.groups.find(ctx, name)
+	g, fault := c.groups.find(ctx, next.Name)
 	if fault != nil {
 		return fault
 	}
+	return c.alterGroup(ctx, g, next, change)
+}
+
+// alterGroup calls change while it holds the group's lock.
+func (c *Coordinator) alterGroup(ctx context.Context, g *Group, next catalog.Group, change func(*group.Settings) *errcode.Error) *errcode.Error {
+	name := next.Name
+	consumer := next.Consumer
 	done, fault := g.admitAlteration()
 	if fault != nil {
 		return fault
@@ -108,7 +113,7 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	}
 	meta.Settings = set.Text()
 	meta.Owner = cmp.Or(next.Owner, meta.Owner)
-	meta.Transient = false // the settings are worth keeping
+	meta.Transient = next.Transient // settings are worth keeping, unless a mirror has copied them
 	if consumer != nil {
 		meta.Consumer = consumer
 		meta.TopicID = cmp.Or(meta.TopicID, c.env.streamID(name))

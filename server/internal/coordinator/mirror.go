@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
@@ -123,12 +125,52 @@ func (c *Coordinator) followGroup(ctx context.Context, from *backup.Group) (diff
 	if g.share != set.Share {
 		return true, nil
 	}
+	if fault := c.followSettings(ctx, g, from, set); fault != nil {
+		return false, fault
+	}
 	stored := make(chan *errcode.Error, 1)
 	differs = g.follow(from, stored)
 	if s := c.env.streams.Load(); s != nil && created && from.Consumer != nil {
 		(*s).Imported(g.consumer())
 	}
 	return differs, awaitStored(ctx, stored)
+}
+
+// IsShareCopy reports whether a mirror's group is the copy of a share group.
+func IsShareCopy(from *backup.Group) bool {
+	return from.Transient && from.Consumer == nil && group.Share(from.Settings["share"]) == group.ShareRecords
+}
+
+// followSettings gives the copy of a share group the settings of its source, until it is used or altered here.
+func (c *Coordinator) followSettings(ctx context.Context, g *Group, from *backup.Group, set group.Settings) *errcode.Error {
+	if !IsShareCopy(from) {
+		return nil
+	}
+	isDueLocked := func() bool {
+		return g.meta.Transient && !maps.Equal(g.set.Text(), set.Text()) && !g.isInUseLocked() &&
+			!slices.Contains(slices.Collect(maps.Values(g.readLocallyLocked(from))), true)
+	}
+	g.mu.Lock()
+	isDue := isDueLocked()
+	g.mu.Unlock()
+	if !isDue {
+		return nil
+	}
+	return c.alterGroup(ctx, g, catalog.Group{Name: from.Name, Transient: true}, func(now *group.Settings) *errcode.Error {
+		if !isDueLocked() {
+			return errcode.New(errcode.GroupActive, fmt.Sprintf("group %s has just been changed here", from.Name), "try again")
+		}
+		*now = set
+		return nil
+	})
+}
+
+// isIdleQueueCopyLocked reports whether the group may be the copy of a share group with a queue's name, and has no
+// members. Positions that it chose itself would count as local, and end the following.
+func (g *Group) isIdleQueueCopyLocked() bool {
+	pattern, isFixed := g.progress.fixedPattern()
+	return isFixed && g.meta.Transient && !g.isInUseLocked() &&
+		slices.ContainsFunc(g.env.topics.Matching(pattern), func(t *broker.Topic) bool { return t.Set.Mirror != "" })
 }
 
 // checkMirrored refuses positions in topics that are not read-only copies.
@@ -204,11 +246,19 @@ func (g *Group) readLocallyLocked(from *backup.Group) map[string]bool {
 			continue
 		}
 		if _, isKnown := isLocal[p.Topic]; !isKnown {
-			isLocal[p.Topic] = g.mayReadLocked(p.Topic)
+			isLocal[p.Topic] = g.hasHadReaderLocked(p.Topic)
 		}
 		if old := g.state.Stored(group.Partition{Topic: p.Topic, ID: p.Partition}); old.TopicID == p.TopicID && !old.Mirrored {
 			isLocal[p.Topic] = true
 		}
 	}
 	return isLocal
+}
+
+// hasHadReaderLocked works like mayReadLocked, but the pattern in a queue's name does not count as a reader.
+func (g *Group) hasHadReaderLocked(topic string) bool {
+	if _, isFixed := g.progress.fixedPattern(); isFixed {
+		return g.kinds.currentLocked().subscribesLocked(topic) || g.delivered.statusLocked().hasDelivered
+	}
+	return g.mayReadLocked(topic)
 }

@@ -8,7 +8,9 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/share"
 )
 
 const mirroredConsumer = `{"mirrored":true}`
@@ -54,6 +56,68 @@ func TestFollowSetsOffsetsUntilTheGroupReadsTheCopy(t *testing.T) {
 			f.expect("keeps local offsets", len(kept) > 0, row.isKept)
 		}
 		f.expectStored(row.want)
+	})
+}
+
+func TestFollowMovesShareGroupUntilItIsUsed(t *testing.T) {
+	type row struct {
+		before func(*fixture) // after the mirror has set offset 2 and max_deliver=5
+		want   string
+		limit  int
+		isKept bool
+	}
+	accept := func(f *fixture) {
+		s := f.shareSession("a")
+		f.expect("acquired", s.call(1), "2#1")
+		f.expect("accepted", s.call(0, s.ack(2, share.Accept)), "")
+	}
+	alter := func(f *fixture) { f.must(f.c.Alter(f.Context(), groupName, "", changeSettings("max_deliver=9"))) }
+	runRows(t, map[string]row{
+		"unused":          {want: "4", limit: 7},
+		"next term":       {before: (*fixture).restart, want: "4", limit: 7},
+		"altered here":    {before: alter, want: "4", limit: 9},
+		"local member":    {before: func(f *fixture) { f.shareSession("a") }, want: "2", limit: 5, isKept: true},
+		"accepted here":   {before: accept, want: "3", limit: 5, isKept: true},
+		"in earlier term": {before: func(f *fixture) { f.apply(accept, (*fixture).restart) }, want: "3", limit: 5, isKept: true},
+	}, func(f *fixture, row row) {
+		makeMirror(f)
+		follow := func(next record.Offset, limit int) (isKept bool) {
+			set := group.ShareSettings()
+			set.Records.DeliverMax = limit
+			g := copiedGroup(next)
+			g.Settings = set.Text()
+			g.Transient = true
+			kept, fault := f.follow(g)
+			f.must(fault)
+			f.settle()
+			return len(kept) > 0
+		}
+		follow(2, 5)
+		f.apply(row.before)
+		follow(1, 6)
+		f.expect("keeps local offsets", follow(4, 7), row.isKept)
+		f.expectStored(row.want)
+		f.expect("max_deliver", f.group().set.Records.DeliverMax, row.limit)
+	})
+}
+
+func TestFollowPrecedesTheOwnStartOfAnUnusedQueue(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		makeMirror(f)
+		from := copiedGroup(2)
+		from.Settings = group.ShareSettings().Text()
+		from.Transient = true
+		g, _, fault := f.c.groups.ensure(f.Context(), catalog.Group{Name: from.Name, Settings: from.Settings, Transient: true})
+		f.must(fault)
+		g.mu.Lock()
+		g.topics.noteTopicLocked("t", 0)
+		g.mu.Unlock()
+		g.tick()
+		f.settle()
+		_, fault = f.follow(from)
+		f.must(fault)
+		f.expect("is the same group", f.group() == g, true)
+		f.expectStored("2")
 	})
 }
 

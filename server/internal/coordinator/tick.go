@@ -55,7 +55,7 @@ func (g *Group) tick() {
 	}
 	switch {
 	case !g.topics.hasChangesLocked():
-	case g.isFrozenLocked(): // new partitions would get positions
+	case g.isFrozenLocked(), g.isIdleQueueCopyLocked(): // new partitions would get positions
 		g.scheduleLocked(thawCheck)
 	default:
 		g.followTopicsLocked(now)

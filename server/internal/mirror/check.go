@@ -46,12 +46,17 @@ type SurveyedTopic struct {
 	source             *sourceTopic
 }
 
-// SurveyedGroup is a consumer group or a durable consumer in one topic.
+// SurveyedGroup is a consumer group, a share group or a durable consumer in one topic.
 type SurveyedGroup struct {
 	Name  string `json:"name"`
 	Topic string `json:"topic"`
 	Lag   int64  `json:"lag"`             // in offsets; -1: unknown
 	Error string `json:"error,omitempty"` // why it cannot be copied
+
+	IsShare bool `json:"share,omitempty"`
+	// Redelivered is the most finished records that the copy of a share group delivers again, or -1 if it is unknown.
+	Redelivered *int64   `json:"redelivered,omitempty"`
+	Notes       []string `json:"notes,omitempty"` // what the copy leaves out or changes
 }
 
 // HasErrors reports whether something that the mirror selects would not be copied.

@@ -30,10 +30,11 @@ type kafkaSource struct {
 	config *bridge.Mirror
 	client *kgo.Client
 	topics map[string]*kafkaTopic // from the last call of describe
-	// committing has the groups with offsets, because ListGroups silently omits a group whose coordinator is offline.
-	committing map[string]bool
-	// These groups of the last listing are not copied.
-	unselected, shareGroups []string
+	// committing has the protocol types of the groups with offsets, because ListGroups silently omits a group whose
+	// coordinator is offline.
+	committing     map[string]string
+	unselected     []string // groups of the last listing
+	withheldShares []string // warnings about the share groups of the last listing whose offsets the source withholds
 }
 
 // offsetFetchVersion is the last version whose responses have the names of topics.
@@ -58,7 +59,7 @@ func openKafka(ctx context.Context, c *bridge.Mirror, dialer nats.Dialer) (*kafk
 	if err != nil {
 		return nil, fmt.Errorf("connect to Kafka at %s: %w", c.Kafka, err)
 	}
-	return &kafkaSource{config: c, client: client, committing: make(map[string]bool)}, nil
+	return &kafkaSource{config: c, client: client, committing: make(map[string]string)}, nil
 }
 
 // dialKafka reads the TLS files for each connection, so that they can be renewed.

@@ -128,12 +128,27 @@ func (k *kafkaSource) surveyACLs(ctx context.Context, s *Survey) error {
 	return accessError(response.ErrorCode)
 }
 
+// describeAgain returns the topics with their present ends, or nil. Ends that are older than a share group's lags would
+// hide finished records while producers run.
+func (k *kafkaSource) describeAgain(ctx context.Context) map[string]*kafkaTopic {
+	first := k.topics
+	defer func() { k.topics = first }()
+	if _, err := k.describe(ctx); err != nil {
+		return nil // the numbers are reported as unknown
+	}
+	return k.topics
+}
+
 func (k *kafkaSource) surveyGroups(ctx context.Context, topics map[string]*kafkaTopic, s *Survey) error {
 	groups, err := k.listGroups(ctx)
+	var later map[string]*kafkaTopic
+	if slices.ContainsFunc(slices.Collect(maps.Values(groups)), (*kafkaGroup).isShareGroup) {
+		later = k.describeAgain(ctx)
+	}
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		g := groups[name]
-		if g.isShareGroup() {
-			s.Groups = append(s.Groups, SurveyedGroup{Name: name, Error: "Trunkline has no share groups"})
+		if g.share != nil && g.share.withheld != nil {
+			s.Groups = append(s.Groups, SurveyedGroup{Name: name, Lag: -1, IsShare: true, Error: g.share.withheld.Error()})
 		}
 		for _, committed := range g.offsets {
 			t := topics[committed.Topic]
@@ -148,9 +163,14 @@ func (k *kafkaSource) surveyGroups(ctx context.Context, topics map[string]*kafka
 				if err := kafkaError(p.ErrorCode, "Describe"); err != nil && !errors.Is(err, kerr.UnstableOffsetCommit) {
 					d.Error = err.Error()
 				}
-				if l := t.logAt(p.Partition); l != nil && p.Offset >= 0 {
+				if l := t.logAt(p.Partition); l != nil && g.startOffset(p, l) >= 0 {
 					d.Lag += int64(max(l.end-max(l.start, record.Offset(p.Offset)), 0))
 				}
+			}
+			d.IsShare = g.share != nil
+			if d.IsShare && d.Error == "" {
+				d.Redelivered = new(g.share.finished(committed, later[committed.Topic]))
+				d.Notes = append([]string{redeliveryNote(d.Topic, *d.Redelivered)}, g.shareWarnings(committed)...)
 			}
 			s.Groups = append(s.Groups, d)
 		}

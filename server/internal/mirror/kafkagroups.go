@@ -15,20 +15,20 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/address"
-	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
 // groupsPerRequest limits the size of a response with committed offsets.
 const groupsPerRequest = 100
 
-// kafkaGroup is a consumer group of the source.
+// kafkaGroup is a consumer group or a share group of the source.
 type kafkaGroup struct {
 	kmsg.ListGroupsResponseGroup
 	offsets []kmsg.OffsetFetchResponseGroupTopic
+	share   *kafkaShare // nil for a consumer group
 }
 
-func (g *kafkaGroup) isShareGroup() bool { return g.ProtocolType == "share" }
+func (g *kafkaGroup) isShareGroup() bool { return g.ProtocolType == shareType }
 
 func (g *kafkaGroup) hasMembers() bool {
 	return !slices.Contains([]string{"", "Empty", "Dead"}, g.GroupState)
@@ -43,6 +43,9 @@ func (g *kafkaGroup) check(name string, t *kafkaTopic) error {
 	if t.isTrunkline && isScoped && address.Match(pattern, name) {
 		return errors.New("it is a queue group, whose settings and acknowledgements Kafka's protocol does not carry")
 	}
+	if g.isShareGroup() && strings.Contains(group.FromKafka(g.Group), ":") && !address.Match(pattern, name) {
+		return fmt.Errorf("a share group with this name can read only %s here; its members need a group.id without a colon", pattern)
+	}
 	return nil
 }
 
@@ -54,11 +57,11 @@ func (k *kafkaSource) listGroups(ctx context.Context) (groups map[string]*kafkaG
 	}
 	failure = kafkaError(listed.ErrorCode, "Describe")
 	groups = make(map[string]*kafkaGroup)
-	for name := range k.committing {
-		groups[name] = &kafkaGroup{ListGroupsResponseGroup: kmsg.ListGroupsResponseGroup{Group: name}}
+	for name, protocolType := range k.committing {
+		groups[name] = &kafkaGroup{ListGroupsResponseGroup: kmsg.ListGroupsResponseGroup{Group: name, ProtocolType: protocolType}}
 	}
 	k.unselected = nil
-	k.shareGroups = nil
+	k.withheldShares = nil
 	for _, found := range listed.Groups {
 		if k.config.Groups.Selects(found.Group) {
 			groups[found.Group] = &kafkaGroup{ListGroupsResponseGroup: found}
@@ -67,13 +70,15 @@ func (k *kafkaSource) listGroups(ctx context.Context) (groups map[string]*kafkaG
 		}
 	}
 	var asked []kmsg.OffsetFetchRequestGroup
+	var shareGroups []*kafkaGroup
 	for name, g := range groups {
 		if g.isShareGroup() {
-			k.shareGroups = append(k.shareGroups, name)
+			shareGroups = append(shareGroups, g)
 		} else {
 			asked = append(asked, kmsg.OffsetFetchRequestGroup{Group: name, MemberEpoch: -1})
 		}
 	}
+	failure = cmp.Or(failure, k.readShareGroups(ctx, shareGroups))
 	for some := range slices.Chunk(asked, groupsPerRequest) {
 		response, err := ask[*kmsg.OffsetFetchResponse](ctx, k.client, &kmsg.OffsetFetchRequest{Groups: some, RequireStable: true})
 		if err != nil || len(response.Groups) != len(some) {
@@ -84,11 +89,13 @@ func (k *kafkaSource) listGroups(ctx context.Context) (groups map[string]*kafkaG
 				failure = fmt.Errorf("group %s: %w", found.Group, err)
 			} else if g := groups[found.Group]; g != nil {
 				g.offsets = found.Topics
-				k.committing[g.Group] = len(g.offsets) > 0
+				k.committing[g.Group] = g.ProtocolType
+				if len(g.offsets) == 0 {
+					delete(k.committing, g.Group)
+				}
 			}
 		}
 	}
-	maps.DeleteFunc(k.committing, func(_ string, hasOffsets bool) bool { return !hasOffsets })
 	return groups, failure
 }
 
@@ -132,9 +139,7 @@ func (k *kafkaSource) follow(ctx context.Context, topics []*topic) {
 		byName[t.local.Name] = t
 		t.failGroups(err)
 	}
-	if len(k.shareGroups) > 0 { // their topics are unknown
-		topics[0].warnings = append(topics[0].warnings, k.shareGroupsNote())
-	}
+	topics[0].warnings = append(topics[0].warnings, k.withheldShares...) // their topics are unknown
 	var copies []*groupCopy
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		if c := groups[name].convert(byName, k.topics); len(c.group.State.Positions) > 0 {
@@ -157,6 +162,9 @@ func (k *kafkaSource) follow(ctx context.Context, topics []*topic) {
 // consumer would otherwise reset it.
 func (g *kafkaGroup) convert(topics map[string]*topic, sources map[string]*kafkaTopic) *groupCopy {
 	c := &groupCopy{group: backup.Group{Name: group.FromKafka(g.Group), Settings: group.DefaultSettings().Text(), Transient: true}}
+	if g.share != nil {
+		c.group.Settings = g.share.settings.Text()
+	}
 	for _, committed := range g.offsets {
 		t := topics[committed.Topic]
 		if t == nil {
@@ -169,6 +177,9 @@ func (g *kafkaGroup) convert(topics map[string]*topic, sources map[string]*kafka
 		if g.hasMembers() {
 			t.notes = append(t.notes, fmt.Sprintf("group %s has members at the source; commits after the promotion are not copied", g.Group))
 		}
+		if g.share != nil {
+			g.reportShare(t, committed, sources[committed.Topic])
+		}
 		c.topics = append(c.topics, t)
 		for _, p := range committed.Partitions {
 			if err := kafkaError(p.ErrorCode, "Describe"); errors.Is(err, kerr.UnstableOffsetCommit) {
@@ -178,29 +189,27 @@ func (g *kafkaGroup) convert(topics map[string]*topic, sources map[string]*kafka
 				t.failGroups(fmt.Errorf("group %s: %w", g.Group, err))
 				break
 			}
-			if p.Offset < 0 || p.Partition < 0 || int(p.Partition) >= len(t.logs) || !t.logs[p.Partition].isVerified {
+			if p.Partition < 0 || int(p.Partition) >= len(t.logs) || !t.logs[p.Partition].isVerified {
 				continue
 			}
 			l := t.logs[p.Partition]
-			if record.Offset(p.Offset) > l.source().end && t.isStill() {
+			next := g.startOffset(p, l.source())
+			if next < 0 {
+				continue
+			}
+			if next > l.source().end && t.isStill() {
 				t.notes = append(t.notes,
 					fmt.Sprintf("group %s has committed offset %d after the end of partition %d, so it continues at that end", g.Group, p.Offset, l.id))
 			}
 			c.group.State.Positions = append(c.group.State.Positions,
-				backup.Position{Place: l.place(), Next: min(record.Offset(p.Offset), l.end), Metadata: textOf(p.Metadata)})
+				backup.Position{Place: l.place(), Next: min(next, l.end), Metadata: textOf(p.Metadata)})
 		}
 	}
 	return c
 }
 
-func (k *kafkaSource) shareGroupsNote() string {
-	return "Trunkline has no share groups, so these groups are not copied for any topic: " + listNames(k.shareGroups)
-}
-
 func (k *kafkaSource) omissions(topics []string, _ int64) (notes []string) {
-	if len(k.shareGroups) > 0 {
-		notes = append(notes, k.shareGroupsNote())
-	}
+	notes = append(notes, k.withheldShares...)
 	if len(k.unselected) > 0 {
 		notes = append(notes, "the option groups leaves out "+listNames(k.unselected))
 	}

@@ -54,7 +54,7 @@ func TestKafkaFollowCopiesStableOffsetsWithinTheCopy(t *testing.T) {
 		})
 		k.topics["t"].isTrunkline = true
 		if row.isUnlisted {
-			k.committing[name] = true
+			k.committing[name] = "consumer"
 		}
 		l, server := newCopy(sourceLog{end: 9}, 5)
 		l.isVerified = !row.isUnverified
@@ -63,7 +63,8 @@ func TestKafkaFollowCopiesStableOffsetsWithinTheCopy(t *testing.T) {
 		expect(t, "committed offsets", server.committed(), row.want)
 		expect(t, "promotion waits", l.topic.pending != "", row.waits)
 		if row.want != nil {
-			expect(t, "group is remembered", k.committing[name], true)
+			_, isRemembered := k.committing[name]
+			expect(t, "group is remembered", isRemembered, true)
 		}
 	})
 }

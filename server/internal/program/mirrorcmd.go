@@ -90,6 +90,9 @@ func printSurvey(stdout io.Writer, s *mirror.Survey) {
 	}
 	for _, g := range s.Groups {
 		groups = append(groups, fmt.Sprintf("%s\t%s\t%s", g.Name, g.Topic, words.Lag(g.Lag)))
+		for _, note := range g.Notes {
+			differences = append(differences, "group "+g.Name+": "+note)
+		}
 		if g.Error != "" {
 			failures = append(failures, "group "+g.Name+": "+g.Error)
 		}

@@ -163,7 +163,7 @@ func (a backupAdmin) restore(ctx context.Context, r request.Restore) (any, *errc
 	case mirroring.StepRemove:
 		return mirrorStep(ctx, &r, a.mirrorRemoval)
 	case mirroring.StepGroups:
-		return mirrorStep(ctx, &r, a.svc.opt.Groups.Follow)
+		return mirrorStep(ctx, &r, a.followGroups)
 	case mirroring.StepReport:
 		return mirrorStep(ctx, &r, a.svc.mirrors.store)
 	case mirroring.StepLink:
