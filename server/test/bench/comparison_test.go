@@ -78,7 +78,9 @@ func (c comparison) runGroup(b *testing.B, group []row) {
 	var kafka *kafkaServers
 	if *withPeers && group[0].peer() == "Kafka" {
 		kafka = startKafka(b, group[0].servers)
-		kafka.warmUp(b, c.drivers.get(b, java), time.Duration(*roundCount)**roundTime)
+		if !group[0].hasWorkers() {
+			kafka.warmUp(b, c.drivers.get(b, java), time.Duration(*roundCount)**roundTime)
+		}
 	}
 	for _, r := range group {
 		b.Run(r.id, func(b *testing.B) { c.runRow(b, r, kafka) })

@@ -28,6 +28,7 @@ type defaultLoad struct {
 	commits    commitRule
 	producers  int // 0: one
 	batchBytes int // Java's batch.size; 0: the default
+	workers    int // Java's share consumers, which are measured in place of the producer
 }
 
 func (l defaultLoad) String() string {
@@ -37,6 +38,9 @@ func (l defaultLoad) String() string {
 	text := fmt.Sprintf("%s: %d partition", l.library, l.partitions)
 	if l.partitions > 1 {
 		text += "s"
+	}
+	if l.workers > 0 {
+		text += fmt.Sprintf(", %d share consumers", l.workers)
 	}
 	if l.keyed {
 		text += ", with keys"
@@ -66,6 +70,9 @@ func (l defaultLoad) producerSet(address, topic string) producerSet {
 
 // prepare creates one topic for all rounds, so that they measure logs that are already growing.
 func (l defaultLoad) prepare(tb testing.TB, s logServers, d *driver, length time.Duration) turn {
+	if l.workers > 0 {
+		return l.prepareWorkers(tb, s, d, length)
+	}
 	if l.library == java && !d.warm {
 		warmUpDriver(tb, s, d, 5*length)
 	}

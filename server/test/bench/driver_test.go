@@ -45,6 +45,11 @@ var driverSources embed.FS
 //	assign ADDRESS TOPIC PARTITIONS                       a new consumer reads the partitions from offset 0
 //	receive RECORDS                                       the consumer waits for this number of records
 //	close                                                 ends the producers and the consumer
+//	share GROUP ADDRESS TOPIC CONSUMERS                   only Java: creates share consumers, which accept implicitly
+//	work GROUP NANOSECONDS RECORDS                        they poll; the answer comes when they have reached either limit
+//	pause GROUP                                           they stop and commit; counts those that have ever had a record
+//	failures GROUP                                        counts their failed acknowledgement requests since the last call
+//	leave GROUP                                           ends the share consumers
 //
 // When all records of a command are acknowledged or received, the driver writes a line with their number. At a fixed
 // rate, the latency of each follows, in µs. Any error ends the process.

@@ -22,10 +22,11 @@ import (
 type kafkaServers struct {
 	processes
 	franz
-	brokers []*kafkad.Broker
-	client  *kgo.Client
-	cold    bool // the warm-up ended before the JVM's compiler had finished
-	syncs   bool // new topics sync each batch
+	brokers   []*kafkad.Broker
+	client    *kgo.Client
+	cold      bool // the warm-up ended before the JVM's compiler had finished
+	syncs     bool // new topics sync each batch
+	hasShared bool // the brokers have warmed up with share consumers
 }
 
 func startKafka(tb testing.TB, n int) *kafkaServers {
@@ -33,7 +34,9 @@ func startKafka(tb testing.TB, n int) *kafkaServers {
 	k.processes = started(func() { // the numbers of threads are Kafka's defaults, which kafkad lowers
 		k.brokers = kafkad.StartCluster(tb, java, n, "num.network.threads=3", "num.io.threads=8",
 			"log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=100", "min.insync.replicas="+strconv.Itoa(n/2+1),
-			"transaction.state.log.replication.factor="+strconv.Itoa(n), "transaction.state.log.min.isr="+strconv.Itoa(n/2+1))
+			"transaction.state.log.replication.factor="+strconv.Itoa(n), "transaction.state.log.min.isr="+strconv.Itoa(n/2+1),
+			"share.coordinator.state.topic.replication.factor="+strconv.Itoa(n), "share.coordinator.state.topic.min.isr="+strconv.Itoa(n/2+1),
+			"group.share.min.heartbeat.interval.ms=1000", "group.share.heartbeat.interval.ms=1000") // share consumers get their partitions sooner
 	})
 	k.franz = franz(k.brokers[0].Address)
 	var err error
@@ -44,21 +47,27 @@ func startKafka(tb testing.TB, n int) *kafkaServers {
 	return k
 }
 
-// warmUp runs Java's producer and a load with many small requests in turn, until the JVM's compiler takes less than a
-// sixth of Kafka's processor time. A turn of both takes length.
+// warmUp runs Java's producer and a load with many small requests in turn. A turn of both takes length.
 func (k *kafkaServers) warmUp(tb testing.TB, d *driver, length time.Duration) {
-	end := time.Now().Add(warmUpMax(len(k.brokers), length))
 	small := contender{processes: k.processes, turn: producing{recordBytes, 12, 50}.prepare(tb, k, length/2)}
+	k.warmUpWith(tb, length, func() float64 {
+		warmUpDriver(tb, k, d, length/2)
+		return small.measure(tb, 0, 0).rate
+	})
+}
+
+// warmUpWith repeats a load that takes length, until the JVM's compiler takes less than a sixth of Kafka's processor time.
+func (k *kafkaServers) warmUpWith(tb testing.TB, length time.Duration, load func() (rate float64)) {
+	end := time.Now().Add(warmUpMax(len(k.brokers), length))
 	k.cold = true
 	for k.cold && time.Now().Before(end) {
 		compilerBefore := k.compilerSeconds()
 		before, _ := k.usage(tb)
-		warmUpDriver(tb, k, d, length/2)
-		last := small.measure(tb, 0, 0)
+		rate := load()
 		after, _ := k.usage(tb)
 		share := (k.compilerSeconds() - compilerBefore) / (after - before)
 		k.cold = share > 1.0/6
-		fmt.Printf("Kafka warms up: %.0f/s; its compiler takes %.0f %% of its processor time\n", last.rate, 100*share)
+		fmt.Printf("Kafka warms up: %.0f/s; its compiler takes %.0f %% of its processor time\n", rate, 100*share)
 	}
 }
 

@@ -107,6 +107,12 @@ var rows = []row{
 	defaultRow("20a", 1, goal{ratio: 1}, defaultLoad{library: java, partitions: 12, keyed: true, commits: smallCommits, producers: 1}),
 	defaultRow("20b", 1, goal{ratio: 1}, defaultLoad{library: java, partitions: 12, keyed: true, commits: smallCommits, producers: 16}),
 	defaultRow("20c", copies, goal{ratio: 1}, defaultLoad{library: java, partitions: 12, keyed: true, commits: smallCommits, producers: 16}),
+
+	// These rows come last, because they warm Kafka up again.
+	defaultRow("21a", 1, goal{ratio: 1}, defaultLoad{library: java, partitions: 1, workers: shareWorkers}),
+	defaultRow("21b", 1, goal{ratio: 1}, defaultLoad{library: java, partitions: 12, workers: shareWorkers}),
+	defaultRow("21c", copies, goal{ratio: 1}, defaultLoad{library: java, partitions: 1, workers: shareWorkers}),
+	defaultRow("21d", copies, goal{ratio: 1}, defaultLoad{library: java, partitions: 12, workers: shareWorkers}),
 }
 
 func defaultRow(id string, servers int, g goal, load defaultLoad) row {
@@ -126,6 +132,8 @@ func (r row) withBareServer() row {
 const idempotent = "idempotent"
 
 func (r row) hasTransactions() bool { return r.onDriver != nil && r.onDriver.commits != commitRule{} }
+
+func (r row) hasWorkers() bool { return r.onDriver != nil && r.onDriver.workers > 0 }
 
 func (r row) withoutTransactions() row {
 	load := *r.onDriver

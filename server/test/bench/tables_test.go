@@ -20,6 +20,7 @@ var sections = []section{
 	{"Producing with librdkafka", "14,16"},
 	{"Producing with Go clients", "5,6,8,12a,12c"},
 	{"Consuming with Go clients", "9,12b"},
+	{"Share groups", "21"},
 	{"Latency compared with Kafka", "11b,18"},
 	{"Small transactions", "20"},
 	{"Publishing with nats.go", "1,3,10a"},

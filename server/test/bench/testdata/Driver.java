@@ -3,27 +3,34 @@ import java.io.InputStreamReader;
 import java.io.PrintStream;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Random;
 import java.util.Scanner;
+import java.util.Set;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.LongAdder;
 import java.util.concurrent.locks.LockSupport;
 
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** Runs Kafka's producers and its consumer. driver_test.go describes the commands. */
+/** Runs Kafka's producers and consumers. driver_test.go describes the commands. */
 public class Driver {
     private final List<KafkaProducer<byte[], byte[]>> producers = new ArrayList<>();
     private final LongAdder acknowledged = new LongAdder();
     private final StringBuffer latencies = new StringBuffer();
     private final Map<String, Object> settings = new HashMap<>();
+    private final Map<String, ShareGroup> groups = new HashMap<>();
     private KafkaConsumer<byte[], byte[]> consumer;
     private String topic;
     private byte[] value;
@@ -63,6 +70,14 @@ public class Driver {
             case "assign" -> assign(words.next(), words.next(), words.nextInt());
             case "receive" -> receive(words.nextLong());
             case "close" -> close();
+            case "share" -> {
+                String name = words.next();
+                groups.put(name, new ShareGroup(name, words.next(), words.next(), words.nextInt()));
+            }
+            case "work" -> acknowledged.add(groups.get(words.next()).work(words.nextLong(), words.nextLong()));
+            case "pause" -> acknowledged.add(groups.get(words.next()).pause());
+            case "failures" -> acknowledged.add(groups.get(words.next()).failures.sumThenReset());
+            case "leave" -> groups.remove(words.next()).close();
             default -> throw new IllegalArgumentException("unknown command");
         }
         return acknowledged.toString() + latencies;
@@ -180,5 +195,61 @@ public class Driver {
         producers.clear();
         settings.clear();
         commitNanos = 0;
+    }
+
+    /** Share consumers with a thread each. */
+    private static class ShareGroup {
+        private final List<KafkaShareConsumer<byte[], byte[]>> consumers = new ArrayList<>();
+        private final List<Thread> threads = new ArrayList<>();
+        private final Set<Object> served = Collections.synchronizedSet(new HashSet<>());
+        private final LongAdder failures = new LongAdder();
+        private volatile boolean paused;
+
+        ShareGroup(String name, String address, String topic, int count) {
+            Map<String, Object> settings = Map.of("bootstrap.servers", address, "group.id", name);
+            for (int i = 0; i < count; i++) {
+                var consumer = new KafkaShareConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer());
+                consumer.setAcknowledgementCommitCallback((offsets, error) -> failures.add(error == null ? 0 : 1));
+                consumer.subscribe(List.of(topic));
+                consumers.add(consumer);
+            }
+        }
+
+        long work(long nanos, long records) throws InterruptedException {
+            LongAdder received = new LongAdder();
+            CountDownLatch complete = new CountDownLatch(1);
+            paused = false;
+            for (var consumer : consumers) {
+                threads.add(new Thread(() -> {
+                    while (!paused) {
+                        int count = consumer.poll(Duration.ofMillis(100)).count();
+                        received.add(count);
+                        if (count > 0) {
+                            served.add(consumer);
+                        }
+                        if (received.sum() >= records) {
+                            complete.countDown();
+                        }
+                    }
+                    consumer.commitSync();
+                }));
+            }
+            threads.forEach(Thread::start);
+            complete.await(nanos, TimeUnit.NANOSECONDS);
+            return received.sum();
+        }
+
+        int pause() throws InterruptedException {
+            paused = true;
+            for (Thread thread : threads) {
+                thread.join();
+            }
+            threads.clear();
+            return served.size();
+        }
+
+        void close() {
+            consumers.parallelStream().forEach(KafkaShareConsumer::close);
+        }
     }
 }
