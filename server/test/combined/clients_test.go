@@ -26,7 +26,7 @@ const (
 type role struct {
 	name      string
 	publishes bool
-	queue     string // its group, if that shares records
+	queue     string                       // its group, if that shares records
 	prepare   func(*call) error            // may be nil; it may be repeated
 	start     func(*client) func() error   // returns the client's turn, which makes a few requests
 	finished  func(*call, model.Log) error // may be nil; returns an error while records remain to be processed
