@@ -72,7 +72,9 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 	defer g.mu.Unlock()
 	at := group.Partition{Topic: t.Meta.Name, ID: log.Name.ID}
 	begun := g.state.HasPosition(at, t.Meta.ID)
-	if !begun && !g.mayReadLocked(at.Topic) {
+	// A share group reads the partitions that were added to its topics, also if no member subscribes to them now.
+	wasAdded := g.sharesRecords() && g.state.HasPosition(group.Partition{Topic: at.Topic}, t.Meta.ID)
+	if !begun && !wasAdded && !g.mayReadLocked(at.Topic) {
 		return nil, true
 	}
 	r := &Reading{Group: g.meta.ID, Patterns: g.set.Records.Patterns()}

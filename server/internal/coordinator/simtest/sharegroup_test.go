@@ -217,6 +217,26 @@ func TestShareGroupReadsATopicThatIsCreatedAfterARestartFromItsStart(t *testing.
 	})
 }
 
+func TestInterestStreamKeepsAnAddedPartitionForAnIdleShareGroup(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		w := startShareGroup(t, 1, "")
+		b := w.cluster.Broker(1)
+		scenario.DeclareStream(t, b, "CREATE", "mails", `"subjects":["mails.*"],"retention":"interest"`)
+		w.Topics = []string{"mails"}
+		w.join(b)
+		w.Follow(w.dial(b).Ask(w.Leave()))
+		b.Stop()
+		b.Start()
+		w.command("TOPIC ALTER mails partitions=2 accept_reorder=true")
+		w.Partition = 1
+		w.publish("a")
+		<-time.After(time.Minute)
+		w.join(b)
+		w.connect(b)
+		w.expectFetch("0#1")
+	})
+}
+
 func TestShareRequestsBeyondTheirLimitsAreRefused(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		w := startShareGroup(t, 1, "")
