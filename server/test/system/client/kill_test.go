@@ -127,6 +127,7 @@ func TestKillsLoseAndDuplicateNothing(t *testing.T) {
 	case <-ctx.Done():
 		t.Fatalf("%d of %d records acknowledged when the time was up", book.count.Load(), total)
 	}
+	working.Wait() // the consumer can see a record before the producer has its acknowledgement
 	// What was sent a second time may stand behind the last record that was missing.
 	rest, err := c.NewConsumer(ctx, consumer.Positions(), trunkline.UntilLatest())
 	if err != nil {

@@ -63,7 +63,8 @@ func TestNothingButHelpIsAnsweredBeforeTheLogin(t *testing.T) {
 	t.Parallel()
 	s := startWithRoot(t)
 	wantPart(t, s.DialRaw().Read(), `"auth_required":true,"nonce":"`)
-	inputs := []string{"FROB\n", "PUB t 1000000\n", "SEND t " + strings.Repeat("x", 20<<10), strings.Repeat("\n", 20<<10), strings.Repeat("HELP AUTH", 1000),
+	tooMuch := func(text string) string { return strings.Repeat(text, 2*line.TokenLineBytesMax/len(text)) }
+	inputs := []string{"FROB\n", "PUB t 1000000\n", "SEND t " + tooMuch("x"), tooMuch("\n"), tooMuch("HELP AUTH"),
 		`CONNECT {"relay":true,"relay_user":"root"}` + "\n", "CONNECT {\n", "AUTH $local x\n", "AUTH root wrong\n", "AUTH root\n", "AUTH root \n"}
 	for v := line.Connect; v.String() != "?"; v++ {
 		if v != line.Help && v != line.Quit {
