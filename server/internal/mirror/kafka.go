@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/secretfile"
 	"github.com/trunkline-mq/trunkline/internal/tlsconf"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
@@ -35,6 +36,8 @@ type kafkaSource struct {
 	committing     map[string]string
 	unselected     []string // groups of the last listing
 	withheldShares []string // warnings about the share groups of the last listing whose offsets the source withholds
+	// started has the partitions in which each share group has had a start offset.
+	started map[string]map[group.Partition]bool
 }
 
 // offsetFetchVersion is the last version whose responses have the names of topics.

@@ -163,14 +163,14 @@ func (k *kafkaSource) surveyGroups(ctx context.Context, topics map[string]*kafka
 				if err := kafkaError(p.ErrorCode, "Describe"); err != nil && !errors.Is(err, kerr.UnstableOffsetCommit) {
 					d.Error = err.Error()
 				}
-				if l := t.logAt(p.Partition); l != nil && g.startOffset(p, l) >= 0 {
+				if l := t.logAt(p.Partition); l != nil && (hasOffset(p) || g.beginsAtFirst(committed)) {
 					d.Lag += int64(max(l.end-max(l.start, record.Offset(p.Offset)), 0))
 				}
 			}
 			d.IsShare = g.share != nil
 			if d.IsShare && d.Error == "" {
 				d.Redelivered = new(g.share.finished(committed, later[committed.Topic]))
-				d.Notes = append([]string{redeliveryNote(d.Topic, *d.Redelivered)}, g.shareWarnings(committed)...)
+				d.Notes = append([]string{redeliveryNote(d.Topic, *d.Redelivered)}, g.shareWarnings(committed, t)...)
 			}
 			s.Groups = append(s.Groups, d)
 		}

@@ -50,7 +50,13 @@ func (k *kafkaSource) readShareGroups(ctx context.Context, groups []*kafkaGroup)
 	})
 	close(failures)
 	withheld := make(map[string][]string) // names by reason
+	before := k.started
+	k.started = make(map[string]map[group.Partition]bool)
 	for _, g := range groups {
+		k.started[g.Group] = before[g.Group]
+		if len(g.offsets) > 0 || len(failures) == 0 {
+			k.started[g.Group] = g.failVanishedOffsets(before[g.Group])
+		}
 		if g.share.withheld != nil {
 			reason := g.share.withheld.Error()
 			withheld[reason] = append(withheld[reason], g.Group)
@@ -110,6 +116,28 @@ func (g *kafkaGroup) setStartOffsets(topics []kmsg.DescribeShareGroupOffsetsResp
 		}
 		g.offsets = append(g.offsets, committed)
 	}
+}
+
+// failVanishedOffsets gives an error to the partitions that have had a start offset and are now listed without one, because
+// Kafka reports none if it cannot read their state. It returns the listed partitions that have or have had a start offset.
+func (g *kafkaGroup) failVanishedOffsets(before map[group.Partition]bool) map[group.Partition]bool {
+	started := make(map[group.Partition]bool)
+	for _, committed := range g.offsets {
+		for i, p := range committed.Partitions {
+			at := group.Partition{Topic: committed.Topic, ID: partition.ID(p.Partition)}
+			started[at] = hasOffset(p) || before[at]
+			if before[at] && !hasOffset(p) {
+				committed.Partitions[i].ErrorCode = cmp.Or(p.ErrorCode, kerr.CoordinatorNotAvailable.Code)
+			}
+		}
+	}
+	return started
+}
+
+func hasOffset(p kmsg.OffsetFetchResponseGroupTopicPartition) bool { return p.Offset >= 0 }
+
+func hasAnyOffset(committed kmsg.OffsetFetchResponseGroupTopic) bool {
+	return slices.ContainsFunc(committed.Partitions, hasOffset)
 }
 
 // readShareSettings leaves the defaults if the source refuses the configurations.
@@ -207,19 +235,40 @@ func redeliveryNote(topic string, finished int64) string {
 	return fmt.Sprintf("continues at its start offsets in %s, so it gets %s again, and its delivery counts start again", topic, count)
 }
 
-// shareWarnings returns what the copy of a share group lacks in a topic.
-func (g *kafkaGroup) shareWarnings(committed kmsg.OffsetFetchResponseGroupTopic) []string {
-	hasBegun := slices.ContainsFunc(committed.Partitions, func(p kmsg.OffsetFetchResponseGroupTopicPartition) bool { return p.Offset >= 0 })
-	if hasBegun || g.share.settings.Start == group.Earliest {
-		return g.share.warnings
+// beginsAtFirst reports whether the copy of a share group reads the partitions without a start offset from their first record.
+func (g *kafkaGroup) beginsAtFirst(committed kmsg.OffsetFetchResponseGroupTopic) bool {
+	return g.share != nil && (g.share.settings.Start == group.Earliest || hasAnyOffset(committed))
+}
+
+// unstarted returns the number of records in the partitions without a start offset.
+func unstarted(committed kmsg.OffsetFetchResponseGroupTopic, t *kafkaTopic) (sum int64) {
+	for _, p := range committed.Partitions {
+		if l := t.logAt(p.Partition); l != nil && !hasOffset(p) && p.ErrorCode == 0 {
+			sum += int64(l.end - l.start)
+		}
 	}
-	return append(slices.Clip(g.share.warnings),
-		fmt.Sprintf("has no start offset in %s at the source, so it skips the records from before its first member joins here", committed.Topic))
+	return sum
+}
+
+// shareWarnings returns what the copy of a share group lacks in a topic.
+func (g *kafkaGroup) shareWarnings(committed kmsg.OffsetFetchResponseGroupTopic, t *kafkaTopic) []string {
+	warnings := slices.Clip(g.share.warnings)
+	if !g.beginsAtFirst(committed) {
+		warnings = append(warnings,
+			fmt.Sprintf("has no start offset in %s at the source, so it skips the records from before its first member joins here", committed.Topic))
+	} else if count := unstarted(committed, t); count > 0 {
+		warnings = append(warnings, fmt.Sprintf("has partitions of %s without a start offset at the source, so it gets all their records (%d), "+
+			"also those that it has finished or would skip there", committed.Topic, count))
+	}
+	if !slices.ContainsFunc(g.offsets, g.beginsAtFirst) {
+		warnings = append(warnings, "is not copied until it has a start offset, and neither are its configurations")
+	}
+	return warnings
 }
 
 // reportShare adds the notes and warnings about a share group to a topic.
 func (g *kafkaGroup) reportShare(t *topic, committed kmsg.OffsetFetchResponseGroupTopic, source *kafkaTopic) {
-	for _, warning := range g.shareWarnings(committed) {
+	for _, warning := range g.shareWarnings(committed, source) {
 		t.warnings = append(t.warnings, "share group "+g.Group+" "+warning)
 	}
 	finished := int64(-1)

@@ -42,6 +42,7 @@ func TestKafkaFollowCopiesStartOffsetsOrNamesTheShareGroup(t *testing.T) {
 		name, configs         string
 		groupCode, configCode int16
 		isOld, isUnlisted     bool
+		wasStarted            bool
 		want                  offsets
 		warning               string
 		waits                 bool
@@ -55,6 +56,10 @@ func TestKafkaFollowCopiesStartOffsetsOrNamesTheShareGroup(t *testing.T) {
 		"not listed any more":   {isUnlisted: true, want: offsets{0}},
 		"not begun":             {start: startOffset{StartOffset: -1}, warning: "share group g has no start offset in t"},
 		"not begun, earliest":   {start: startOffset{StartOffset: -1}, configs: "share.auto.offset.reset=earliest", want: offsets{0}},
+		"vanished offset":       {start: startOffset{StartOffset: -1}, wasStarted: true, warning: "COORDINATOR_NOT_AVAILABLE", waits: true},
+		"vanished, earliest": {
+			start: startOffset{StartOffset: -1}, wasStarted: true, configs: "share.auto.offset.reset=earliest", warning: "group g", waits: true,
+		},
 		"old source":            {isOld: true, warning: "share groups g are not copied for any topic: the source does not reveal"},
 		"denied group":          {groupCode: denied, warning: "share groups g are not copied for any topic: the mirror's user needs"},
 		"deleted group":         {groupCode: kerr.GroupIDNotFound.Code},
@@ -86,6 +91,13 @@ func TestKafkaFollowCopiesStartOffsetsOrNamesTheShareGroup(t *testing.T) {
 		})
 		if row.isUnlisted {
 			k.committing[name] = shareType
+		}
+		if row.wasStarted {
+			vanished := row.start
+			for _, row.start = range []startOffset{{StartOffset: 4}, vanished} {
+				_, err := k.listGroups(t.Context())
+				expect(t, "error", err, nil)
+			}
 		}
 		l, server := newCopy(sourceLog{end: 9}, 5)
 		k.follow(t.Context(), []*topic{l.topic})
@@ -153,5 +165,25 @@ func TestFinishedCountsTheRecordsThatAreDeliveredAgain(t *testing.T) {
 		g.setStartOffsets([]kmsg.DescribeShareGroupOffsetsResponseGroupTopic{{Topic: "t", Partitions: []startOffset{row.start}}}, row.hasLag)
 		source := &kafkaTopic{sourceTopic: sourceTopic{logs: []sourceLog{{start: 4, end: 10}}}}
 		expect(t, "finished records", g.share.finished(g.offsets[0], source), row.want)
+	})
+}
+
+func TestShareWarningsNamePartitionsWithoutStartOffset(t *testing.T) {
+	type row struct {
+		starts           [2]int64 // in two logs with the offsets [4, 10)
+		configs, warning string
+	}
+	runRows(t, map[string]row{
+		"both begun":     {starts: [2]int64{5, 5}},
+		"one begun":      {starts: [2]int64{5, -1}, warning: "gets all their records (6)"},
+		"none, earliest": {starts: [2]int64{-1, -1}, configs: "share.auto.offset.reset=earliest", warning: "gets all their records (12)"},
+		"none, latest":   {starts: [2]int64{-1, -1}, warning: "joins here\nis not copied until it has a start offset"},
+	}, func(t *testing.T, row row) {
+		g := kafkaGroup{share: &kafkaShare{settings: group.ShareSettings()}}
+		g.share.applyConfigs(groupConfigs(row.configs))
+		starts := []startOffset{{StartOffset: row.starts[0]}, {Partition: 1, StartOffset: row.starts[1]}}
+		g.setStartOffsets([]kmsg.DescribeShareGroupOffsetsResponseGroupTopic{{Topic: "t", Partitions: starts}}, false)
+		source := &kafkaTopic{sourceTopic: sourceTopic{logs: slices.Repeat([]sourceLog{{start: 4, end: 10}}, 2)}}
+		expectText(t, "warnings", g.shareWarnings(g.offsets[0], source), row.warning)
 	})
 }
