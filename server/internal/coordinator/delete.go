@@ -133,7 +133,7 @@ func (g *Group) lifeLeftLocked(now time.Time) (_ time.Duration, expires bool) {
 	life := g.set.Inactive
 	if g.meta.Transient && !g.state.HasPositions() {
 		life = transientTime
-		if g.inherited && !g.kinds.wasUsedLocked() { // restarts must not prolong it
+		if g.inherited && !g.kinds.wasUsedLocked() && !g.topics.areAwaited { // restarts must not prolong it
 			life = 0
 		}
 	} else if life == 0 {

@@ -148,6 +148,7 @@ func (c *Coordinator) followSettings(ctx context.Context, g *Group, from *backup
 	}
 	isDueLocked := func() bool {
 		return g.meta.Transient && !maps.Equal(g.set.Text(), set.Text()) && !g.isInUseLocked() &&
+			(g.hasOnlyMirroredLocked() || !g.state.HasPositions()) && // a promoted topic is not in from
 			!slices.Contains(slices.Collect(maps.Values(g.readLocallyLocked(from))), true)
 	}
 	g.mu.Lock()

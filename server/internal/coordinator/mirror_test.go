@@ -72,10 +72,17 @@ func TestFollowMovesShareGroupUntilItIsUsed(t *testing.T) {
 		f.expect("accepted", s.call(0, s.ack(2, share.Accept)), "")
 	}
 	alter := func(f *fixture) { f.must(f.c.Alter(f.Context(), groupName, "", changeSettings("max_deliver=9"))) }
+	readPromoted := func(f *fixture) {
+		g := f.group()
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.state.Put(group.StoredPosition{Position: group.Position{Partition: group.Partition{Topic: "promoted"}, Next: 1}, TopicID: "p"})
+	}
 	runRows(t, map[string]row{
 		"unused":          {want: "4", limit: 7},
 		"next term":       {before: (*fixture).restart, want: "4", limit: 7},
 		"altered here":    {before: alter, want: "4", limit: 9},
+		"promoted topic":  {before: readPromoted, want: "4", limit: 5},
 		"local member":    {before: func(f *fixture) { f.shareSession("a") }, want: "2", limit: 5, isKept: true},
 		"accepted here":   {before: accept, want: "3", limit: 5, isKept: true},
 		"in earlier term": {before: func(f *fixture) { f.apply(accept, (*fixture).restart) }, want: "3", limit: 5, isKept: true},

@@ -73,7 +73,7 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 	at := group.Partition{Topic: t.Meta.Name, ID: log.Name.ID}
 	begun := g.state.HasPosition(at, t.Meta.ID)
 	// A share group reads the partitions that were added to its topics, also if no member subscribes to them now.
-	wasAdded := g.sharesRecords() && g.state.HasPosition(group.Partition{Topic: at.Topic}, t.Meta.ID)
+	wasAdded := !begun && g.sharesRecords() && g.hasPositionInLocked(t)
 	if !begun && !wasAdded && !g.mayReadLocked(at.Topic) {
 		return nil, true
 	}
@@ -108,6 +108,15 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 	}
 	r.Done = r.Done.Add(group.Range{To: next})
 	return r, !g.positions.restored[at]
+}
+
+func (g *Group) hasPositionInLocked(t *broker.Topic) bool {
+	for id := range t.Meta.Partitions {
+		if g.state.HasPosition(group.Partition{Topic: t.Meta.Name, ID: partition.ID(id)}, t.Meta.ID) {
+			return true
+		}
+	}
+	return false
 }
 
 // sharedLocked returns the state of a partition's records, or nil if the group does not share them.

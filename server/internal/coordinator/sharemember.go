@@ -91,11 +91,16 @@ func (c *Coordinator) ensureShareGroup(ctx context.Context, name string) (*Group
 }
 
 // shareSettings returns the settings of a new share group. The queue of a stream that deletes finished messages gets no
-// delivery limit, because it has no topic for dead letters, and its other workers do not expect a limit.
+// delivery limit, because it has no topic for dead letters, and its other workers do not expect a limit. A missing topic
+// may become such a stream.
 func (env *environment) shareSettings(name string) group.Settings {
 	set := group.ShareSettings()
-	topic, _, isScoped := strings.Cut(name, ":")
-	if t := env.topics.lookup(topic); isScoped && t != nil && t.Meta.IsQueue() {
+	pattern, _, isScoped := strings.Cut(name, ":")
+	if !isScoped {
+		return set
+	}
+	topics := env.topics.Matching(pattern)
+	if len(topics) == 0 || slices.ContainsFunc(topics, func(t *broker.Topic) bool { return t.Meta.IsQueue() }) {
 		set.Records.DeliverMax = 0
 	}
 	return set

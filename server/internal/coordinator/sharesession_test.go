@@ -208,7 +208,9 @@ func TestShareSettingsLimitDeliveriesUnlessTheStreamDeletesThem(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.expect("limit", f.c.env.shareSettings(groupName).Records.DeliverMax, 5)
 		makeWorkQueue(f)
-		f.expect("limit in a work queue", f.c.env.shareSettings(groupName).Records.DeliverMax, 0)
+		for _, name := range []string{groupName, "*:workers", "missing:workers"} {
+			f.expect("limit of "+name, f.c.env.shareSettings(name).Records.DeliverMax, 0)
+		}
 	})
 }
 

@@ -24,6 +24,8 @@ type topicSet struct {
 	positions *positionSet
 	patterns  map[string][]string // by member, also of those that have left last; the state machine has those of Kafka members
 
+	areAwaited bool // the share consumers of the last term have subscribed only to missing topics
+
 	stale  bool            // the next tick looks at all topics, because patterns or many topics have changed
 	news   map[string]bool // topics that were created, deleted or opened since the last tick
 	listed bool            // the state machine has all other topics

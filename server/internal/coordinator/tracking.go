@@ -133,8 +133,13 @@ type recordProgress struct{ sender *sender }
 
 func (rp recordProgress) restoreLocked(positions []group.StoredPosition, from *entry.State) {
 	rp.sender.restore(positions, from)
-	if _, isFixed := rp.fixedPattern(); !isFixed && len(from.Topics) > 0 {
-		rp.sender.topics.restorePatternsLocked(from.Topics)
+	if len(from.Topics) == 0 {
+		return
+	}
+	topics := rp.sender.topics
+	topics.areAwaited = rp.sender.group.meta.Transient && len(positions) == 0
+	if _, isFixed := rp.fixedPattern(); !isFixed || topics.areAwaited {
+		topics.restorePatternsLocked(from.Topics)
 	}
 }
 

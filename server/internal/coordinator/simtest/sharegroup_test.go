@@ -202,19 +202,24 @@ func TestShareGroupBeginsEachTopicByItsStartAndForgetsDeletedOffsets(t *testing.
 }
 
 func TestShareGroupReadsATopicThatIsCreatedAfterARestartFromItsStart(t *testing.T) {
-	sim.Run(t, func(t *testing.T) {
-		w := startShareGroup(t, 1, "")
-		b := w.cluster.Broker(1)
-		w.Topics = []string{"later"}
-		w.join(b)
-		b.Stop()
-		b.Start()
-		w.command("SEND later first")
-		<-time.After(time.Second)
-		w.join(b)
-		w.connect(b)
-		w.expectFetch("0#1")
-	})
+	for _, name := range []string{"workers", "new", "later:new"} {
+		t.Run(name, func(t *testing.T) {
+			sim.Run(t, func(t *testing.T) {
+				w := startShareGroup(t, 1, "")
+				b := w.cluster.Broker(1)
+				w.Worker = kafkaconn.Worker{Group: name, ID: "b", Topics: []string{"later"}}
+				w.join(b)
+				b.Stop()
+				b.Start()
+				<-time.After(time.Second)
+				w.command("SEND later first")
+				<-time.After(time.Second)
+				w.join(b)
+				w.connect(b)
+				w.expectFetch("0#1")
+			})
+		})
+	}
 }
 
 func TestInterestStreamKeepsAnAddedPartitionForAnIdleShareGroup(t *testing.T) {
