@@ -59,7 +59,7 @@ func endsWith(t *testing.T, l *harness.Line, last string) {
 	_ = l.Conn().Close()
 }
 
-func TestNothingButHelpIsAnsweredBeforeTheLogin(t *testing.T) {
+func TestOnlyHelpAndProvidersAreAnsweredBeforeTheLogin(t *testing.T) {
 	t.Parallel()
 	s := startWithRoot(t)
 	wantPart(t, s.DialRaw().Read(), `"auth_required":true,"nonce":"`)
@@ -67,7 +67,7 @@ func TestNothingButHelpIsAnsweredBeforeTheLogin(t *testing.T) {
 	inputs := []string{"FROB\n", "PUB t 1000000\n", "SEND t " + tooMuch("x"), tooMuch("\n"), tooMuch("HELP AUTH"),
 		`CONNECT {"relay":true,"relay_user":"root"}` + "\n", "CONNECT {\n", "AUTH $local x\n", "AUTH root wrong\n", "AUTH root\n", "AUTH root \n"}
 	for v := line.Connect; v.String() != "?"; v++ {
-		if v != line.Help && v != line.Quit {
+		if v != line.Help && v != line.Providers && v != line.Quit {
 			inputs = append(inputs, v.String()+" t 0\n\n")
 		}
 	}
@@ -79,6 +79,11 @@ func TestNothingButHelpIsAnsweredBeforeTheLogin(t *testing.T) {
 	l := s.Dial()
 	l.Send(`CONNECT {"lang":"go","user":"root","pass":"wrong"}` + "\r\nPING\r\n")
 	endsWith(t, l, "-ERR 'Authorization Violation'")
+
+	l = s.Dial()
+	scenario.RequestLines(t, l, "PROVIDERS", "DATA 2", "[]")
+	l.Send("PROVIDERS\n")
+	endsWith(t, l, "-ERR NOT_AUTHENTICATED …")
 
 	l = s.Dial()
 	scenario.RequestLines(t, l, "\nHELP QUIT", "DATA …", "QUIT", "  closes…", "  QUIT", "")
