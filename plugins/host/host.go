@@ -16,6 +16,8 @@ import (
 	"log/slog"
 	"os"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/internal/handshake"
 )
 
 // Spec describes a plugin process.
@@ -171,4 +173,15 @@ type Status struct {
 // blame stores err as the last error, with the current time.
 func (st *Status) blame(err error) {
 	st.LastError, st.ErrorAt = clean(err.Error(), lineBytesMax), time.Now()
+}
+
+// CheckConfig returns an error if a plugin's configuration does not fit into an environment variable, which Linux limits to
+// 32 pages.
+func CheckConfig(config []byte) error {
+	variableBytesMax := 32 * os.Getpagesize()
+	if limit := variableBytesMax - len(handshake.ConfigEnv+"=\x00"); len(config) > limit {
+		return fmt.Errorf("the configuration has %d bytes as JSON, and the limit is %d bytes (about %d KiB); "+
+			"shorten it, or let the plugin read its data from a file", len(config), limit, variableBytesMax>>10)
+	}
+	return nil
 }

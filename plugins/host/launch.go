@@ -273,6 +273,9 @@ func (s *Supervisor) command(exe *Executable, files []*os.File) (*exec.Cmd, erro
 	if exe != nil && exe.Config != nil {
 		config = exe.Config
 	}
+	if err := CheckConfig(config); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrSpec, err)
+	}
 	if len(config) > 0 {
 		cmd.Env = append(cmd.Env, handshake.ConfigEnv+"="+string(config))
 	}

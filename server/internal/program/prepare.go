@@ -44,13 +44,39 @@ func prepare(cfg *config.Config, stderr io.Writer) error {
 	if cfg.TLS.AllowPlain && cfg.TLS.CertFile != "" {
 		cfg.Warnings = append(cfg.Warnings, "connections without TLS are still accepted; remove tls.allow_plain when all clients and brokers use TLS")
 	}
+	oversized := oversizedConfigs(*cfg)
+	if cfg.Test && oversized != nil {
+		return &config.Error{Faults: oversized}
+	}
 	if cfg.Test {
 		return checkFiles(cfg, stderr)
 	}
+	cfg.Warnings = append(cfg.Warnings, oversized...) // the server may not need these plugins
 	if err := checkProviderFiles(cfg.Auth.OIDC); err != nil {
 		cfg.Warnings = append(cfg.Warnings, err.Error())
 	}
 	return checkLogins(cfg)
+}
+
+// oversizedConfigs returns a fault for each plugin that cannot start, because its configuration is too large.
+func oversizedConfigs(cfg config.Config) (faults []string) {
+	all := map[string][]byte{
+		"auth.oidc": oidcOptions(cfg.Auth.OIDC, os.Environ()), "tier": objectsOptions(cfg.Tier, os.Environ()), "metadata": metadataOptions(cfg).Config,
+	}
+	for name, text := range server.LinkConfigs(cfg.Links) {
+		all["bridge or mirror "+name] = text
+	}
+	for kind, named := range cfg.Plugins.Named {
+		for name, p := range named {
+			all["plugins."+kind+"."+name] = p.Config
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if err := host.CheckConfig(all[name]); err != nil {
+			faults = append(faults, name+": "+err.Error())
+		}
+	}
+	return faults
 }
 
 // checkLogins reads the credentials for other services.

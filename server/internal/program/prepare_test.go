@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/plugins/auth/oidc"
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
@@ -61,5 +63,25 @@ func TestCheckFilesSkipsThePluginsOfAnotherMachine(t *testing.T) {
 	var out strings.Builder
 	if err := checkFiles(&cfg, &out); err != nil || len(cfg.Warnings) > 0 || !strings.Contains(out.String(), "plugins are not checked") {
 		t.Errorf("%q, %q, %v", out.String(), cfg.Warnings, err)
+	}
+}
+
+func TestPrepareRefusesAnOversizedPluginConfigurationOnlyInATest(t *testing.T) {
+	large := strings.Repeat("x", 32*os.Getpagesize())
+	rows := map[string]config.Config{
+		"auth.oidc":          {Auth: config.Auth{OIDC: []oidc.Provider{{Audience: oidc.List{large}}}}},
+		"bridge or mirror b": {Links: config.Links{Bridges: []bridge.Config{{Name: "b", Server: large}}}},
+	}
+	for _, kind := range []string{"storage", "partitioner", "metadata", "objects", "auth"} {
+		rows["plugins."+kind+".p"] = config.Config{Plugins: config.Plugins{Named: map[string]map[string]config.Plugin{kind: {"p": {Config: []byte(large)}}}}}
+	}
+	for name, cfg := range rows {
+		for _, isTest := range []bool{true, false} {
+			cfg.Test = isTest
+			err := prepare(&cfg, io.Discard)
+			if got := fmt.Sprint(err, cfg.Warnings); (err != nil) != isTest || !strings.Contains(got, name+": the configuration has") {
+				t.Errorf("%s: %s", name, got)
+			}
+		}
 	}
 }

@@ -120,6 +120,9 @@ func (p *program) reload(s *server.Server) {
 // readAgain returns the configuration if a running server can apply it. Otherwise it logs the reason.
 func (p *program) readAgain() (_ config.Reading, ok bool) {
 	next, err := p.source.Read()
+	if oversized := oversizedConfigs(next.Config); err == nil && oversized != nil {
+		err = &config.Error{Faults: oversized}
+	}
 	if faulty, ok := errors.AsType[*config.Error](err); ok {
 		p.log.Error("configuration not reloaded, because it has errors; nothing was changed", "faults", len(faulty.Faults))
 		for _, fault := range faulty.Faults {

@@ -77,6 +77,18 @@ func (b *bridges) processes(links config.Links) (all []*bridgeProcess) {
 	return all
 }
 
+// LinkConfigs returns the configurations that the processes of bridges and mirrors would receive, by their names. It assumes the
+// longest path of a socket.
+func LinkConfigs(links config.Links) map[string][]byte {
+	const socketPathBytesMax = 107
+	b := bridges{server: "unix:" + strings.Repeat("x", socketPathBytesMax)}
+	all := make(map[string][]byte)
+	for _, p := range b.processes(links) {
+		all[p.name] = p.config
+	}
+	return all
+}
+
 // apply starts new bridges and mirrors, stops removed ones, and restarts changed ones.
 func (b *bridges) apply(links config.Links) {
 	b.mu.Lock()
