@@ -140,10 +140,14 @@ func (t *Target) addCredentials(prompt Prompt, sources []source) error {
 	return err
 }
 
+var errSecretAsUser = errors.New("a token or seed was given instead of a user; save it in a file, and use --token-file or --nkey-file")
+
 // credentials returns the option for a source that has a user or a secret.
 func (s *source) credentials(prompt Prompt) (trunkline.Option, error) {
 	var err error
 	switch kinds := s.secrets(); {
+	case len(kinds) == 0 && looksSecret.MatchString(s.User):
+		return nil, errSecretAsUser
 	case len(kinds) > 1:
 		return nil, fmt.Errorf("%s has both %s and %s; leave one of them out", s.name, kinds[0], kinds[1])
 	case s.NKeyFile != "":
@@ -176,7 +180,7 @@ func (f *Flags) ToSave(url string, in io.Reader, prompt Prompt) (l profile.Login
 	case l.TokenFile == "-":
 		l.TokenFile = ""
 		l.Token, err = ReadSecret("standard input", in)
-	case l.User != "" && len((&source{Login: l}).secrets()) == 0:
+	case l.User != "" && !looksSecret.MatchString(l.User) && len((&source{Login: l}).secrets()) == 0:
 		l.Password, _, err = prompt("Password to store for " + l.User + ", or none to be asked each time: ")
 	}
 	if err == nil {

@@ -16,6 +16,7 @@ func TestResolveChoosesLogin(t *testing.T) {
 	const saved = `,"user":"ann","pass":"of ann"`
 	for _, c := range []struct{ name, flags, env, want, refusal string }{
 		{name: "selected context", want: saved},
+		{name: "a token as the user", flags: "--user eyJhbGciOiJSUzI1.eyJzdWIiOiJh.c2ln", refusal: "given instead of a user"},
 		{name: "-s gets nothing from the context", flags: "-s AT"},
 		{name: "TRUNKLINE_URL gets nothing from the context", env: "URL=AT"},
 		{name: "variables before the selected context", env: "TOKEN=x", want: `,"auth_token":"x"`},
