@@ -71,6 +71,9 @@ func (d *Report) addProvider(p answer.Provider, all *answer.Providers) {
 	if working == len(all.Brokers) {
 		d.OK("providers", "provider %s (%s) works on every broker", p.Name, p.Issuer)
 	}
+	if p.Note != "" {
+		d.OK("providers", "provider %s: %s", p.Name, p.Note)
+	}
 }
 
 func indexOfIssuer(all []answer.Provider, issuer string) int {

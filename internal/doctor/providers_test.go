@@ -9,7 +9,7 @@ import (
 )
 
 func TestProvidersAreComparedByIssuerOnEachBroker(t *testing.T) {
-	corp := []answer.Provider{{Name: "corp", Issuer: "i"}}
+	corp := []answer.Provider{{Name: "corp", Issuer: "i", Note: "a key is skipped"}}
 	for _, row := range []struct {
 		second answer.BrokerProviders
 		needed []answer.Provider
@@ -18,6 +18,7 @@ func TestProvidersAreComparedByIssuerOnEachBroker(t *testing.T) {
 	}{
 		{answer.BrokerProviders{Providers: corp}, corp, false, "ok provider corp (i) works on every broker"},
 		{answer.BrokerProviders{Providers: corp}, nil, true, "warn there are no users"},
+		{answer.BrokerProviders{Providers: corp}, corp, false, "ok provider corp: a key is skipped"},
 		{answer.BrokerProviders{}, nil, false, "warn broker 2 lacks provider corp"},
 		{answer.BrokerProviders{Error: "timeout"}, corp, false, "fail broker 2 cannot check its identity providers: timeout"},
 		{answer.BrokerProviders{Providers: []answer.Provider{{Name: "corp", Issuer: "j"}}}, corp, false, "fail users have identities of provider corp"},

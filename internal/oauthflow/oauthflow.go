@@ -3,6 +3,7 @@
 package oauthflow
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/base64"
@@ -25,10 +26,13 @@ const requestTimeout = 10 * time.Second
 // ErrRefused is wrapped by the errors after which a retry is useless. Any other error is an outage.
 var ErrRefused = errors.New("the login is refused")
 
+// ErrClient is an ErrRefused that concerns the client's id or secret, instead of the person.
+var ErrClient = fmt.Errorf("%w for this client", ErrRefused)
+
 // Client is a client of one provider.
 type Client struct {
 	Login     answer.BrowserLogin
-	Secret    string            // empty: a public client
+	Secret    string            // empty: Login.PublicSecret, if there is one
 	Transport http.RoundTripper // nil: the default
 }
 
@@ -60,7 +64,7 @@ func (c Client) Begin(redirectURL string) (_ Attempt, authURL string, _ error) {
 func (c Client) Exchange(ctx context.Context, a Attempt, code string) (Token, error) {
 	response, err := c.request(ctx, func(ctx context.Context) (*oauth2.Token, error) {
 		return c.config(a.RedirectURL).Exchange(ctx, code, oauth2.VerifierOption(a.Verifier))
-	})
+	}, code, a.Verifier)
 	if err != nil {
 		return Token{}, err
 	}
@@ -77,23 +81,38 @@ func (c Client) Refresh(ctx context.Context, refreshToken string) (Token, error)
 	}
 	response, err := c.request(ctx, func(ctx context.Context) (*oauth2.Token, error) {
 		return c.config("").TokenSource(ctx, &oauth2.Token{RefreshToken: refreshToken}).Token()
-	})
+	}, refreshToken)
 	if err != nil {
 		return Token{}, err
 	}
 	return c.selectToken(response)
 }
 
-func (c Client) config(redirectURL string) *oauth2.Config {
-	endpoint := oauth2.Endpoint{AuthURL: c.Login.AuthURL, TokenURL: c.Login.TokenURL}
-	if c.Secret == "" {
-		endpoint.AuthStyle = oauth2.AuthStyleInParams
+// CheckClient returns ErrClient if the provider requires a secret that the client lacks. It finds that out with a false code,
+// because Entra ID, for example, accepts the same client with and without its secret.
+func (c Client) CheckClient(ctx context.Context, a Attempt) error {
+	if !c.Login.HasSecret || c.secret() != "" {
+		return nil
 	}
-	return &oauth2.Config{ClientID: c.Login.ClientID, ClientSecret: c.Secret, Endpoint: endpoint, RedirectURL: redirectURL, Scopes: c.Login.Scopes}
+	a.Verifier = oauth2.GenerateVerifier()
+	if _, err := c.Exchange(ctx, a, rand.Text()); errors.Is(err, ErrClient) {
+		return err
+	}
+	return nil
 }
 
-// request runs a call to the token endpoint.
-func (c Client) request(ctx context.Context, call func(context.Context) (*oauth2.Token, error)) (*oauth2.Token, error) {
+func (c Client) secret() string { return cmp.Or(c.Secret, c.Login.PublicSecret) }
+
+func (c Client) config(redirectURL string) *oauth2.Config {
+	endpoint := oauth2.Endpoint{AuthURL: c.Login.AuthURL, TokenURL: c.Login.TokenURL}
+	if c.secret() == "" {
+		endpoint.AuthStyle = oauth2.AuthStyleInParams
+	}
+	return &oauth2.Config{ClientID: c.Login.ClientID, ClientSecret: c.secret(), Endpoint: endpoint, RedirectURL: redirectURL, Scopes: c.Login.Scopes}
+}
+
+// request runs a call to the token endpoint. Its errors hide the secrets that the call sends.
+func (c Client) request(ctx context.Context, call func(context.Context) (*oauth2.Token, error), secrets ...string) (*oauth2.Token, error) {
 	if err := CheckURL(c.Login.TokenURL); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrRefused, err)
 	}
@@ -101,15 +120,15 @@ func (c Client) request(ctx context.Context, call func(context.Context) (*oauth2
 	defer cancel()
 	response, err := call(context.WithValue(ctx, oauth2.HTTPClient, c.httpClient()))
 	if err != nil {
-		return nil, c.explain(err)
+		return nil, c.explain(err, append(secrets, c.secret()))
 	}
 	return response, nil
 }
 
 var errorCodePattern = regexp.MustCompile(`^[a-z_]{1,40}$`)
 
-// explain replaces an error of the library, which may quote the response. Even error_description can repeat a secret.
-func (c Client) explain(err error) error {
+// explain replaces an error of the library, which may quote the response.
+func (c Client) explain(err error, secrets []string) error {
 	if network, ok := errors.AsType[*url.Error](err); ok {
 		return fmt.Errorf("request a token from %s: %w", c.Login.TokenURL, network.Err)
 	}
@@ -122,10 +141,41 @@ func (c Client) explain(err error) error {
 	if !errorCodePattern.MatchString(code) { // the response is probably from a proxy
 		return err
 	}
-	if status >= 500 || status == http.StatusTooManyRequests || code == "temporarily_unavailable" || code == "server_error" {
-		return fmt.Errorf("%w and %s", err, code)
+	err = fmt.Errorf("%w and %s", err, code)
+	if failure.ErrorDescription != "" {
+		err = fmt.Errorf("%w: %.300q", err, hideSecrets(failure.ErrorDescription, secrets))
 	}
-	return fmt.Errorf("%w: %w and %s", ErrRefused, err, code)
+	lacksSecret := code == "invalid_request" && strings.Contains(failure.ErrorDescription, "client_secret") // as Google reports it
+	switch {
+	case status >= 500 || status == http.StatusTooManyRequests || code == "temporarily_unavailable" || code == "server_error":
+		return err
+	case code == "invalid_client" || code == "unauthorized_client" || lacksSecret:
+		return fmt.Errorf("%w: %w", ErrClient, err)
+	}
+	return fmt.Errorf("%w: %w", ErrRefused, err)
+}
+
+// encodedPattern matches what may be a token, or a secret in another encoding.
+var encodedPattern = regexp.MustCompile(`Basic \S+|[\w+/=%~.-]{20,}`)
+
+// hideSecrets makes a provider's text safe for logs. It also hides a secret whose end is missing.
+func hideSecrets(text string, secrets []string) string {
+	const hidden, comparedBytes = "(hidden)", 8
+	for _, secret := range secrets {
+		if secret != "" {
+			escaped := url.QueryEscape(secret)
+			text = strings.NewReplacer(secret, hidden, escaped, hidden).Replace(text)
+			if before, _, found := strings.Cut(text, secret[:min(len(secret), comparedBytes)]); found {
+				text = before + hidden
+			}
+		}
+	}
+	return encodedPattern.ReplaceAllString(text, hidden)
+}
+
+// Refusal returns the quoted error in the parameters of a callback.
+func Refusal(query url.Values) string {
+	return fmt.Sprintf("%.300q", strings.TrimSpace(query.Get("error")+" "+query.Get("error_description")))
 }
 
 func (c Client) selectToken(response *oauth2.Token) (Token, error) {

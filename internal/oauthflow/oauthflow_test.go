@@ -88,6 +88,9 @@ func TestRefreshSeparatesRefusalsFromOutagesAndHidesSecrets(t *testing.T) {
 		isRefused  bool
 	}{
 		{"refusal", 400, `{"error":"invalid_grant","error_description":"SECRET"}`, "invalid_grant", true},
+		{"description", 400, `{"error":"invalid_grant","error_description":"AADSTS70008: SECRET is old"}`, "AADSTS70008: (hidden) is old", true},
+		{"encoded secret", 400, `{"error":"invalid_grant","error_description":"got eyJhbGciOiJSUzI1NiJ9.e30"}`, "got (hidden)", true},
+		{"Google", 400, `{"error":"invalid_request","error_description":"client_secret is missing."}`, ErrClient.Error(), true},
 		{"no ID token", 200, `{"access_token":"SECRET"}`, "no ID token", true},
 		{"secret as the code", 400, `{"error":"SECRET"}`, "status 400", false},
 		{"proxy", 403, "SECRET", "status 403", false},
@@ -131,6 +134,22 @@ func TestEndpointsNeedHTTPSOrLoopback(t *testing.T) {
 		c.Login.TokenURL = url + oidctest.TokenPath
 		if _, err := c.Refresh(t.Context(), "a"); !isValid && (!errors.Is(err, ErrRefused) || p.Requests(oidctest.TokenPath) > 0) {
 			t.Errorf("Refresh with %q: %v", url, err)
+		}
+	}
+}
+
+func TestCheckClientRefusesOnlyIfTheProviderRequiresAMissingSecret(t *testing.T) {
+	for _, row := range []struct {
+		required, published string
+		want                error
+	}{{"", "", nil}, {"s", "", ErrClient}, {"s", "s", nil}} {
+		c, p := newClient()
+		p.SetClientSecret(row.required)
+		c.Login.HasSecret, c.Login.PublicSecret = true, row.published
+		attempt, code := approve(t, c, p)
+		foreseen := c.CheckClient(t.Context(), attempt)
+		if _, err := c.Exchange(t.Context(), attempt, code); !errors.Is(foreseen, row.want) || !errors.Is(err, row.want) {
+			t.Errorf("%+v: %v, and then %v", row, foreseen, err)
 		}
 	}
 }

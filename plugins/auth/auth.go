@@ -64,12 +64,16 @@ func (id Identity) Check() error {
 // Provider is a source of identities.
 type Provider struct {
 	Name   string // as administrators write it; see IsProviderName
-	Issuer string // a URL, to which stored identities are bound
+	Issuer string // usually a URL, to which stored identities are bound
 
 	Problem  string // what is wrong with the provider; empty: nothing is known to be wrong
 	Unusable bool   // the problem prevents logins at present
+	Note     string // for administrators, and no problem; may be empty
+
+	KeysDownloaded time.Time // the last successful download; zero: there was none, or the plugin needs no keys
 
 	Browser *Browser // nil: the provider offers no login with a browser, or its endpoints are not known yet
+	CLI     *Browser // the client for trunkline login; nil: it uses Browser, as the console does
 }
 
 // Browser describes OAuth's authorization code flow with PKCE. The server shows it to clients before their login.
@@ -77,7 +81,9 @@ type Browser struct {
 	AuthURL, TokenURL string
 	ClientID          string
 	Scopes            []string
-	UsesIDToken       bool // the secret for Authenticate is the ID token, instead of the access token
+	UsesIDToken       bool   // the secret for Authenticate is the ID token, instead of the access token
+	HasSecret         bool   // the provider may require a client secret
+	PublicSecret      string // that secret, if the operator has chosen to publish it
 }
 
 // Authenticator checks secrets. Its methods are called concurrently, and return when ctx ends.
@@ -95,10 +101,39 @@ type Grant struct {
 	RedirectURL string
 	Verifier    string // of PKCE
 	Nonce       string // that the ID token must have
+
+	RefreshToken string // only for an Exchanger; it replaces all fields but Provider
 }
 
 // Redeemer is implemented by an Authenticator whose providers have a Browser.
 type Redeemer interface {
 	// Redeem exchanges an authorization code for a secret that Authenticate accepts. The console uses it.
 	Redeem(ctx context.Context, g Grant) (secret string, _ error)
+}
+
+// Tokens are the result of a Grant.
+type Tokens struct {
+	Secret       string // for Authenticate
+	RefreshToken string // for the next Grant; empty: the login cannot be renewed
+}
+
+// Exchanger is implemented by a Redeemer that can renew logins.
+type Exchanger interface {
+	// Exchange works like Redeem, and also accepts a Grant with a refresh token that it has returned.
+	Exchange(ctx context.Context, g Grant) (Tokens, error)
+}
+
+// Exchange passes a grant to a plugin, which must be an Exchanger or a Redeemer.
+func Exchange(ctx context.Context, plugin Authenticator, g Grant) (Tokens, error) {
+	switch plugin := plugin.(type) {
+	case Exchanger:
+		return plugin.Exchange(ctx, g)
+	case Redeemer:
+		if g.RefreshToken != "" {
+			return Tokens{}, Reject("the auth plugin cannot renew a login")
+		}
+		secret, err := plugin.Redeem(ctx, g)
+		return Tokens{Secret: secret}, err
+	}
+	return Tokens{}, errors.New("the auth plugin offers no login with a browser")
 }

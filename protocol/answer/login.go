@@ -40,6 +40,9 @@ type BrowserLogin struct {
 	ClientID    string   `json:"client_id"`
 	Scopes      []string `json:"scopes"`
 	UsesIDToken bool     `json:"uses_id_token"` // log in with the ID token, instead of the access token
+
+	HasSecret    bool   `json:"has_secret,omitempty"`    // the provider may require a client secret
+	PublicSecret string `json:"public_secret,omitempty"` // that secret, if the operator has published it
 }
 
 // Providers is the answer to CLUSTER PROVIDERS.
@@ -62,4 +65,5 @@ type Provider struct {
 	Issuer   string `json:"issuer"`
 	Problem  string `json:"problem,omitempty"`
 	Unusable bool   `json:"unusable,omitempty"` // the problem prevents logins
+	Note     string `json:"note,omitempty"`
 }

@@ -4,6 +4,7 @@
 package authrpc
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -55,17 +56,29 @@ func (c *Client) Providers(ctx context.Context, probe bool) ([]auth.Provider, er
 		if !auth.IsProviderName(p.Name) || isRepeated || p.Issuer == "" {
 			return nil, fmt.Errorf("%w: the provider %.64q lacks a valid and unique name, or an issuer", ErrBadAnswer, p.Name)
 		}
-		if b := sent.GetBrowser(); b != nil {
-			if !isWebURL(b.GetAuthUrl()) || !isWebURL(b.GetTokenUrl()) {
+		p.Note = rpcerror.Bounded(sent.GetNote())
+		if at := sent.GetKeysDownloadedUnixMillis(); at > 0 {
+			p.KeysDownloaded = time.UnixMilli(at)
+		}
+		p.Browser, p.CLI = decodeBrowser(sent.GetBrowser()), decodeBrowser(sent.GetCli())
+		for _, b := range []*auth.Browser{p.Browser, p.CLI} {
+			if b != nil && (!isWebURL(b.AuthURL) || !isWebURL(b.TokenURL)) {
 				return nil, fmt.Errorf("%w: an endpoint of the provider %s is not an HTTP or HTTPS URL", ErrBadAnswer, p.Name)
-			}
-			p.Browser = &auth.Browser{
-				AuthURL: b.GetAuthUrl(), TokenURL: b.GetTokenUrl(), ClientID: b.GetClientId(), Scopes: b.GetScopes(), UsesIDToken: b.GetUsesIdToken(),
 			}
 		}
 		all = append(all, p)
 	}
 	return all, nil
+}
+
+func decodeBrowser(b *authpb.Browser) *auth.Browser {
+	if b == nil {
+		return nil
+	}
+	return &auth.Browser{
+		AuthURL: b.GetAuthUrl(), TokenURL: b.GetTokenUrl(), ClientID: b.GetClientId(), Scopes: b.GetScopes(), UsesIDToken: b.GetUsesIdToken(),
+		HasSecret: b.GetHasSecret(), PublicSecret: b.GetPublicSecret(),
+	}
 }
 
 func isWebURL(text string) bool {
@@ -75,12 +88,24 @@ func isWebURL(text string) bool {
 
 // Redeem implements auth.Redeemer. It returns ErrPlugin if the plugin lacks the call.
 func (c *Client) Redeem(ctx context.Context, g auth.Grant) (string, error) {
-	resp, err := c.rpc.Redeem(ctx, &authpb.Grant{Provider: g.Provider, Code: g.Code, RedirectUrl: g.RedirectURL, Verifier: g.Verifier, Nonce: g.Nonce})
+	tokens, err := c.Exchange(ctx, g)
+	return tokens.Secret, err
+}
+
+// Exchange implements auth.Exchanger. A plugin that is only an auth.Redeemer returns no refresh token.
+func (c *Client) Exchange(ctx context.Context, g auth.Grant) (auth.Tokens, error) {
+	resp, err := c.rpc.Redeem(ctx, &authpb.Grant{
+		Provider: g.Provider, Code: g.Code, RedirectUrl: g.RedirectURL, Verifier: g.Verifier, Nonce: g.Nonce, RefreshToken: g.RefreshToken,
+	})
 	if err != nil {
-		return "", fromStatus(ctx, "redeem", err, g.Code)
+		return auth.Tokens{}, fromStatus(ctx, "redeem", err, cmp.Or(g.RefreshToken, g.Code))
 	}
 	if size := len(resp.GetSecret()); size == 0 || size > auth.SecretBytesMax {
-		return "", fmt.Errorf("%w: the secret has %d bytes, instead of 1 to %d", ErrBadAnswer, size, auth.SecretBytesMax)
+		return auth.Tokens{}, fmt.Errorf("%w: the secret has %d bytes, instead of 1 to %d", ErrBadAnswer, size, auth.SecretBytesMax)
 	}
-	return resp.GetSecret(), nil
+	tokens := auth.Tokens{Secret: resp.GetSecret()}
+	if len(resp.GetRefreshToken()) <= auth.SecretBytesMax { // the login also works without it
+		tokens.RefreshToken = resp.GetRefreshToken()
+	}
+	return tokens, nil
 }

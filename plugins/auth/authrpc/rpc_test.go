@@ -49,6 +49,8 @@ func TestClientCarriesAllFields(t *testing.T) {
 		id:        auth.Identity{Provider: "p", Issuer: "i", Subject: "s", Groups: []string{"a", "b"}, Expiry: time.UnixMilli(1e14), Note: "n"},
 		providers: []auth.Provider{{Name: "p", Issuer: "i", Browser: browser}, {Name: "q", Issuer: "j", Problem: "down", Unusable: true}},
 	}
+	cli := &auth.Browser{AuthURL: "https://h/a", TokenURL: "https://h/t", HasSecret: true, PublicSecret: "s"}
+	want.providers = append(want.providers, auth.Provider{Name: "r", Issuer: "k", Note: "n", KeysDownloaded: time.UnixMilli(1e12), CLI: cli})
 	c := connect(t, want)
 	if id, err := c.Authenticate(t.Context(), auth.Credentials{}); !reflect.DeepEqual(id, want.id) {
 		t.Error(id, err)
@@ -116,5 +118,23 @@ func TestClientRefusesInvalidResponses(t *testing.T) {
 func TestRedeemIsOptional(t *testing.T) {
 	if _, err := connect(t, struct{ auth.Authenticator }{}).Redeem(t.Context(), auth.Grant{}); !errors.Is(err, ErrPlugin) {
 		t.Error(err)
+	}
+}
+
+type exchanger struct{ stub }
+
+func (e exchanger) Exchange(_ context.Context, g auth.Grant) (auth.Tokens, error) {
+	return auth.Tokens{Secret: "s", RefreshToken: "after " + g.RefreshToken}, e.err
+}
+
+func TestRefreshTokenReachesOnlyAnExchangerAndNoError(t *testing.T) {
+	g := auth.Grant{RefreshToken: "hunter2hunter2"}
+	if got, err := connect(t, exchanger{}).Exchange(t.Context(), g); got.RefreshToken != "after "+g.RefreshToken {
+		t.Error(got, err)
+	}
+	for _, plugin := range []auth.Authenticator{stub{}, exchanger{stub{err: auth.Reject("%s is old", g.RefreshToken)}}} {
+		if _, err := connect(t, plugin).Exchange(t.Context(), g); !auth.IsRejected(err) || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%T: %v", plugin, err)
+		}
 	}
 }

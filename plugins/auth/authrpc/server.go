@@ -1,6 +1,7 @@
 package authrpc
 
 import (
+	"cmp"
 	"context"
 
 	"google.golang.org/grpc"
@@ -10,7 +11,7 @@ import (
 	authpb "github.com/trunkline-mq/trunkline/protocol/pluginpb/auth/v1"
 )
 
-// Register serves impl, which may also be an auth.Redeemer.
+// Register serves impl, which may also be an auth.Redeemer and an auth.Exchanger.
 func Register(s grpc.ServiceRegistrar, impl auth.Authenticator) {
 	authpb.RegisterAuthServer(s, server{impl: impl})
 }
@@ -38,25 +39,31 @@ func (s server) Providers(ctx context.Context, req *authpb.ProvidersRequest) (*a
 	}
 	resp := new(authpb.ProvidersResponse)
 	for _, p := range all {
-		sent := &authpb.Provider{Name: p.Name, Issuer: p.Issuer, Problem: rpcerror.Bounded(p.Problem), Unusable: p.Unusable}
-		if b := p.Browser; b != nil {
-			sent.Browser = &authpb.Browser{AuthUrl: b.AuthURL, TokenUrl: b.TokenURL, ClientId: b.ClientID, Scopes: b.Scopes, UsesIdToken: b.UsesIDToken}
-		}
-		resp.Providers = append(resp.Providers, sent)
+		resp.Providers = append(resp.Providers, &authpb.Provider{
+			Name: p.Name, Issuer: p.Issuer, Problem: rpcerror.Bounded(p.Problem), Unusable: p.Unusable, Note: rpcerror.Bounded(p.Note),
+			KeysDownloadedUnixMillis: max(0, p.KeysDownloaded.UnixMilli()), Browser: encodeBrowser(p.Browser), Cli: encodeBrowser(p.CLI),
+		})
 	}
 	return resp, nil
 }
 
-func (s server) Redeem(ctx context.Context, req *authpb.Grant) (*authpb.RedeemResponse, error) {
-	redeemer, ok := s.impl.(auth.Redeemer)
-	if !ok {
-		return s.UnimplementedAuthServer.Redeem(ctx, req)
+func encodeBrowser(b *auth.Browser) *authpb.Browser {
+	if b == nil {
+		return nil
 	}
-	secret, err := redeemer.Redeem(ctx, auth.Grant{
+	return &authpb.Browser{
+		AuthUrl: b.AuthURL, TokenUrl: b.TokenURL, ClientId: b.ClientID, Scopes: b.Scopes, UsesIdToken: b.UsesIDToken,
+		HasSecret: b.HasSecret, PublicSecret: b.PublicSecret,
+	}
+}
+
+func (s server) Redeem(ctx context.Context, req *authpb.Grant) (*authpb.RedeemResponse, error) {
+	tokens, err := auth.Exchange(ctx, s.impl, auth.Grant{
 		Provider: req.GetProvider(), Code: req.GetCode(), RedirectURL: req.GetRedirectUrl(), Verifier: req.GetVerifier(), Nonce: req.GetNonce(),
+		RefreshToken: req.GetRefreshToken(),
 	})
 	if err != nil {
-		return nil, toStatus(ctx, err, req.GetCode())
+		return nil, toStatus(ctx, err, cmp.Or(req.GetRefreshToken(), req.GetCode()))
 	}
-	return &authpb.RedeemResponse{Secret: secret}, nil
+	return &authpb.RedeemResponse{Secret: tokens.Secret, RefreshToken: tokens.RefreshToken}, nil
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/oauthflow"
+	"github.com/trunkline-mq/trunkline/internal/secretfile"
 	"github.com/trunkline-mq/trunkline/plugins/auth"
 )
 
@@ -37,7 +38,8 @@ type state struct {
 	keySet
 	keysRound       round // that downloaded keySet; 0: it is from the file
 	begun, finished round
-	downloadErr     error // of the last round
+	downloadErr     error       // of the last round
+	skipped         skippedKeys // by the last request for keys
 	fileErr         error
 	replaced        chan struct{} // closed when there is a newer state
 }
@@ -140,7 +142,8 @@ func (c *keyCache) download(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	keys, err := p.downloadKeys(ctx, cmp.Or(p.JWKSURL, found.KeysURL))
+	keys, skipped, err := p.downloadKeys(ctx, cmp.Or(p.JWKSURL, found.KeysURL))
+	c.update(func(s *state) { s.skipped = skipped })
 	if err != nil {
 		return err
 	}
@@ -148,9 +151,6 @@ func (c *keyCache) download(ctx context.Context) (err error) {
 		s.keySet = keySet{Downloaded: time.Now(), Keys: keys, Endpoints: found}
 		s.keysRound = s.begun
 	})
-	if len(keys) == 0 {
-		return errors.New("the provider publishes no supported key for signatures")
-	}
 	if p.JWKSURL != "" && p.allowsBrowser() {
 		found, err = p.discover(ctx)
 		if err != nil {
@@ -206,7 +206,15 @@ func (c *keyCache) describe(ctx context.Context, probe bool) auth.Provider {
 	if err != nil {
 		problems = append(problems, err.Error())
 	}
-	return auth.Provider{Name: c.provider.Name, Issuer: c.provider.Issuer, Problem: strings.Join(problems, "; "), Unusable: !s.isUsable(), Browser: browser}
+	cli, err := c.provider.cliClient(browser)
+	if err != nil {
+		problems = append(problems, err.Error())
+	}
+	problems = append(problems, s.skipped.unreadable...)
+	return auth.Provider{
+		Name: c.provider.Name, Issuer: c.provider.Issuer, Problem: strings.Join(problems, "; "), Unusable: !s.isUsable(),
+		Note: strings.Join(s.skipped.unneeded, "; "), KeysDownloaded: s.Downloaded, Browser: browser, CLI: cli,
+	}
 }
 
 var errPending = errors.New("the download of the keys is pending")
@@ -232,9 +240,25 @@ func (s keySet) browser(p Provider) (*auth.Browser, error) {
 	if err := cmp.Or(oauthflow.CheckURL(e.AuthURL), oauthflow.CheckURL(e.TokenURL)); err != nil {
 		return nil, fmt.Errorf("browsers cannot log in: %w", err)
 	}
-	// The audience of an ID token is the client's id.
-	usesIDToken := slices.Contains(p.Audience, p.ClientID)
-	return &auth.Browser{AuthURL: e.AuthURL, TokenURL: e.TokenURL, ClientID: p.ClientID, Scopes: slices.Clone(p.Scopes), UsesIDToken: usesIDToken}, nil
+	return &auth.Browser{
+		AuthURL: e.AuthURL, TokenURL: e.TokenURL, ClientID: p.ClientID, Scopes: slices.Clone(p.Scopes),
+		UsesIDToken: p.acceptsIDToken(p.ClientID), HasSecret: p.ClientSecretFile != "",
+	}, nil
+}
+
+// cliClient returns nil unless trunkline login has its own client. After an error, the client lacks its secret.
+func (p Provider) cliClient(console *auth.Browser) (_ *auth.Browser, err error) {
+	if console == nil || p.CLIClientID == "" {
+		return nil, nil
+	}
+	cli := *console
+	cli.ClientID = p.CLIClientID
+	cli.UsesIDToken = p.acceptsIDToken(p.CLIClientID)
+	cli.HasSecret = p.CLIClientSecretFile != ""
+	if cli.HasSecret {
+		cli.PublicSecret, err = secretfile.Read("auth.oidc.cli_client_secret_file", p.CLIClientSecretFile, secretfile.LineBytesMax)
+	}
+	return &cli, err
 }
 
 func trySend(c chan<- struct{}) bool {

@@ -119,10 +119,16 @@ func TestAccessEndsOnTime(t *testing.T) {
 		f.advance(time.Second)
 		f.expect(old, rejected, 0)
 	})
-	run(t, "all keys withdrawn", func(f *fixture) {
+	run(t, "empty key set", func(f *fixture) {
 		f.start()
 		f.handlers.Store(oidctest.KeysPath, body(`{"keys":[]}`))
 		f.advance(refreshPeriod)
+		f.start()
+		f.expect(f.token(), accepted, 0)
+		if p := f.probe("no supported key", false); time.Since(p.KeysDownloaded) != refreshPeriod {
+			f.Errorf("the keys are from %v", p.KeysDownloaded)
+		}
+		f.advance(keysAgeMax - refreshPeriod)
 		f.expect(f.token(), unavailable, 0)
 	})
 	run(t, "outage of a day", func(f *fixture) {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/trunkline-mq/trunkline/internal/oauthflow"
 	"github.com/trunkline-mq/trunkline/plugins/auth"
@@ -22,13 +23,17 @@ type Provider struct {
 	TokenFile string `json:"token_file,omitempty"` // a bearer token for the discovery document and the keys
 	JWKSURL   string `json:"jwks_url,omitempty"`   // empty: from the discovery document
 
-	SubjectClaim string `json:"subject_claim,omitempty"` // a name or a dotted path; empty: sub
-	GroupsClaim  string `json:"groups_claim,omitempty"`  // a name or a dotted path; empty: groups
+	AudienceClaim List   `json:"audience_claim,omitempty"` // names or dotted paths; empty: aud
+	SubjectClaim  string `json:"subject_claim,omitempty"`  // a name or a dotted path; empty: sub
+	GroupsClaim   string `json:"groups_claim,omitempty"`   // a name or a dotted path; empty: groups
 
 	ClientID         string `json:"client_id,omitempty"`          // empty: the first audience
-	ClientSecretFile string `json:"client_secret_file,omitempty"` // only for Redeem
+	ClientSecretFile string `json:"client_secret_file,omitempty"` // only for the console
 	Scopes           List   `json:"scopes,omitempty"`             // in addition to openid; empty: profile and email
 	Browser          *bool  `json:"browser,omitempty"`            // nil: true
+
+	CLIClientID         string `json:"cli_client_id,omitempty"`          // empty: trunkline login uses ClientID
+	CLIClientSecretFile string `json:"cli_client_secret_file,omitempty"` // every client can read this secret before its login
 }
 
 // List is a list of strings. In JSON, a single string needs no brackets.
@@ -65,11 +70,18 @@ func (p Provider) check() error {
 	if !auth.IsProviderName(p.Name) {
 		return errors.New("name must have 1 to 64 letters, digits, dots, dashes or underscores, and begin with a letter or digit")
 	}
-	if err := oauthflow.CheckURL(p.Issuer); err != nil {
-		return fmt.Errorf("issuer: %w", err)
+	if p.Issuer == "" || strings.ContainsFunc(p.Issuer, unicode.IsControl) {
+		return errors.New("issuer is required, and must equal the claim iss of the tokens")
 	}
-	if strings.ContainsAny(p.Issuer, "?# ") || strings.HasSuffix(p.Issuer, oauthflow.DiscoveryPath) {
-		return errors.New("issuer must equal the claim iss of the tokens, without a query, a fragment, spaces or " + oauthflow.DiscoveryPath)
+	needsDiscovery := p.JWKSURL == "" || p.Browser != nil && *p.Browser
+	if err := p.checkIssuerURL(); err != nil && needsDiscovery {
+		return fmt.Errorf("%w; any other issuer needs jwks_url, and excludes browser: true", err)
+	}
+	if slices.Contains(p.AudienceClaim, "") {
+		return errors.New("audience_claim must name a claim, such as client_id")
+	}
+	if p.CLIClientSecretFile != "" && p.CLIClientID == "" {
+		return errors.New("cli_client_secret_file needs cli_client_id")
 	}
 	if len(p.Audience) == 0 || slices.Contains(p.Audience, "") {
 		return errors.New("audience is required, so that tokens for other services are refused")
@@ -80,7 +92,26 @@ func (p Provider) check() error {
 	return nil
 }
 
+// checkIssuerURL returns an error unless the issuer can have a discovery document.
+func (p Provider) checkIssuerURL() error {
+	if err := oauthflow.CheckURL(p.Issuer); err != nil {
+		return fmt.Errorf("issuer: %w", err)
+	}
+	if strings.ContainsAny(p.Issuer, "?# ") || strings.HasSuffix(p.Issuer, oauthflow.DiscoveryPath) {
+		return errors.New("issuer must equal the claim iss of the tokens, without a query, a fragment, spaces or " + oauthflow.DiscoveryPath)
+	}
+	return nil
+}
+
+// acceptsIDToken reports whether the ID tokens of a client have an accepted audience. Their claim aud is the client's id.
+func (p Provider) acceptsIDToken(clientID string) bool {
+	return slices.Contains(p.Audience, clientID) && slices.Contains(p.AudienceClaim, "aud")
+}
+
 func (p Provider) withDefaults() Provider {
+	if len(p.AudienceClaim) == 0 {
+		p.AudienceClaim = List{"aud"}
+	}
 	p.SubjectClaim = cmp.Or(p.SubjectClaim, "sub")
 	p.GroupsClaim = cmp.Or(p.GroupsClaim, "groups")
 	p.ClientID = cmp.Or(p.ClientID, p.Audience[0])
@@ -91,4 +122,6 @@ func (p Provider) withDefaults() Provider {
 	return p
 }
 
-func (p Provider) allowsBrowser() bool { return p.Browser == nil || *p.Browser }
+func (p Provider) allowsBrowser() bool {
+	return (p.Browser == nil || *p.Browser) && p.checkIssuerURL() == nil
+}

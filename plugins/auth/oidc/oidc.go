@@ -28,7 +28,7 @@ type Options struct {
 	Transport http.RoundTripper // replaces the network and ca_file in tests
 }
 
-// Authenticator implements auth.Authenticator and auth.Redeemer.
+// Authenticator implements auth.Authenticator, auth.Redeemer and auth.Exchanger.
 type Authenticator struct {
 	caches  []*keyCache
 	stop    context.CancelFunc
@@ -106,30 +106,41 @@ func (a *Authenticator) Providers(ctx context.Context, probe bool) ([]auth.Provi
 
 // Redeem implements auth.Redeemer.
 func (a *Authenticator) Redeem(ctx context.Context, g auth.Grant) (string, error) {
+	tokens, err := a.Exchange(ctx, g)
+	return tokens.Secret, err
+}
+
+// Exchange implements auth.Exchanger.
+func (a *Authenticator) Exchange(ctx context.Context, g auth.Grant) (auth.Tokens, error) {
 	at := slices.IndexFunc(a.caches, func(c *keyCache) bool { return c.provider.Name == g.Provider && c.provider.allowsBrowser() })
 	if at < 0 {
-		return "", auth.Reject("no provider named %s offers a login with a browser", quote(g.Provider))
+		return auth.Tokens{}, auth.Reject("no provider named %s offers a login with a browser", quote(g.Provider))
 	}
 	provider := a.caches[at].provider
 	browser := a.caches[at].describe(ctx, false).Browser
 	if browser == nil {
-		return "", errors.New("the token endpoint of " + provider.Name + " is not known")
+		return auth.Tokens{}, errors.New("the token endpoint of " + provider.Name + " is not known")
 	}
 	transport, err := provider.newTransport()
 	if err != nil {
-		return "", err
+		return auth.Tokens{}, err
 	}
 	login := answer.BrowserLogin{TokenURL: browser.TokenURL, ClientID: browser.ClientID, UsesIDToken: browser.UsesIDToken}
 	client := oauthflow.Client{Login: login, Transport: transport}
 	if provider.ClientSecretFile != "" {
 		client.Secret, err = secretfile.Read("auth.oidc.client_secret_file", provider.ClientSecretFile, secretfile.LineBytesMax)
 		if err != nil {
-			return "", err
+			return auth.Tokens{}, err
 		}
 	}
-	token, err := client.Exchange(ctx, oauthflow.Attempt{RedirectURL: g.RedirectURL, Nonce: g.Nonce, Verifier: g.Verifier}, g.Code)
-	if errors.Is(err, oauthflow.ErrRefused) {
-		return "", auth.Reject("%v", err)
+	var token oauthflow.Token
+	if g.RefreshToken != "" {
+		token, err = client.Refresh(ctx, g.RefreshToken)
+	} else {
+		token, err = client.Exchange(ctx, oauthflow.Attempt{RedirectURL: g.RedirectURL, Nonce: g.Nonce, Verifier: g.Verifier}, g.Code)
 	}
-	return token.Secret, err
+	if errors.Is(err, oauthflow.ErrRefused) {
+		return auth.Tokens{}, auth.Reject("%v", err)
+	}
+	return auth.Tokens{Secret: token.Secret, RefreshToken: token.Refresh}, err
 }

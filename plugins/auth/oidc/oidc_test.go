@@ -141,6 +141,12 @@ func TestCheckNamesTheInvalidOption(t *testing.T) {
 		`{"audience":[]}`:                 "audience is required",
 		`{"audience":""}`:                 "audience is required",
 		`{"jwks_url":"http://a.test"}`:    "jwks_url",
+
+		`{"issuer":"any text","jwks_url":"https://a.test"}`:         "<nil>",
+		`{"issuer":"","jwks_url":"https://a.test"}`:                 "issuer is required",
+		`{"issuer":"a","jwks_url":"https://a.test","browser":true}`: "excludes browser",
+		`{"audience_claim":""}`:                                     "audience_claim",
+		`{"cli_client_secret_file":"f"}`:                            "needs cli_client_id",
 	} {
 		p := Provider{Name: "corp", Issuer: issuer, Audience: List{"a"}}
 		if err := json.Unmarshal([]byte(change), &p); err != nil {
@@ -280,4 +286,47 @@ func TestDownloadRereadsCAFileAndTokenFile(t *testing.T) {
 			t.Errorf("%v, want %s", err, step.want)
 		}
 	}
+}
+
+func TestDownloadIgnoresCertificatesAndNamesSkippedKeys(t *testing.T) {
+	run(t, "mixed keys", func(f *fixture) {
+		key := oidctest.NewKey("a")
+		f.provider.RotateTo(key)
+		fields := string(must(key.Public().MarshalJSON()))[1:]
+		f.handlers.Store(oidctest.KeysPath, body(`{"keys":[{"kid":"b","kty":"RSA"},{"kid":"c","use":"enc"},{"x5c":["YQ=="],"x5t":"?",`+fields+`]}`))
+		f.start()
+		f.expect(f.token(), accepted, 0)
+		if p := f.probe(`the key "b" is skipped: invalid RSA key`, false); p.Note != `the key "c" is skipped, because its use is "enc"` {
+			f.Error(p.Note)
+		}
+	})
+}
+
+func TestIssuerAndAudienceClaimAreConfigurable(t *testing.T) {
+	for _, name := range []string{"http://adfs.test/adfs/services/trust", "accounts.test", "any text"} {
+		run(t, name, func(f *fixture) {
+			f.config.Issuer, f.config.JWKSURL = name, issuer+oidctest.KeysPath
+			f.config.AudienceClaim = List{"client_id"}
+			f.start()
+			f.probe("", false)
+			f.expect(f.provider.Token("robot", claims{"iss": name, "aud": nil, "client_id": "second"}), accepted, 0)
+			f.expect(f.provider.Token("robot", claims{"iss": name, "client_id": "other"}), rejected, 0)
+			f.expect(f.provider.Token("robot", claims{"client_id": "second"}), rejected, 0)
+		})
+	}
+}
+
+func TestProvidersPublishesOnlyTheSecretOfTheCLI(t *testing.T) {
+	run(t, "two clients", func(f *fixture) {
+		f.config.ClientSecretFile = filepath.Join(f.TempDir(), "console")
+		f.config.CLIClientID, f.config.CLIClientSecretFile = "second", filepath.Join(f.TempDir(), "cli")
+		write(f.T, f.config.ClientSecretFile, "private")
+		f.start()
+		f.probe("cli_client_secret_file", false)
+		write(f.T, f.config.CLIClientSecretFile, "public")
+		p := f.probe("", false)
+		if !p.Browser.HasSecret || p.Browser.PublicSecret != "" || p.CLI.PublicSecret != "public" || p.CLI.ClientID != "second" || !p.CLI.UsesIDToken {
+			f.Errorf("%+v and %+v", p.Browser, p.CLI)
+		}
+	})
 }

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -51,25 +53,53 @@ func (r remote) discover(ctx context.Context) (endpoints, error) {
 	return document.endpoints, nil
 }
 
+// skippedKeys has a sentence for each published key that is not used.
+type skippedKeys struct {
+	unreadable []string // tokens may need them
+	unneeded   []string // they are not for signatures
+}
+
 // downloadKeys returns the supported public keys for signatures, and skips all other keys.
-func (r remote) downloadKeys(ctx context.Context, url string) ([]jose.JSONWebKey, error) {
+func (r remote) downloadKeys(ctx context.Context, url string) (keys []jose.JSONWebKey, skipped skippedKeys, _ error) {
 	var document struct {
 		Keys []json.RawMessage `json:"keys"`
 	}
 	if err := r.get(ctx, url, &document); err != nil {
-		return nil, fmt.Errorf("download the keys: %w", err)
+		return nil, skipped, fmt.Errorf("download the keys: %w", err)
 	}
 	if document.Keys == nil {
-		return nil, fmt.Errorf("the response of %s is not a key set", quote(url))
+		return nil, skipped, fmt.Errorf("the response of %s is not a key set", quote(url))
 	}
-	var keys []jose.JSONWebKey
 	for _, text := range document.Keys {
-		var key jose.JSONWebKey
-		if key.UnmarshalJSON(text) == nil && key.IsPublic() && key.Valid() && (key.Use == "" || key.Use == "sig") {
-			keys = append(keys, jose.JSONWebKey{Key: key.Key, KeyID: key.KeyID, Algorithm: key.Algorithm})
+		var fields map[string]any
+		_ = json.Unmarshal(text, &fields) // parseKey refuses a key without fields
+		id, _ := fields["kid"].(string)
+		use, _ := fields["use"].(string)
+		if !slices.Contains([]string{"", "sig", "jwt-svid"}, use) { // a SPIFFE bundle has jwt-svid
+			skipped.unneeded = append(skipped.unneeded, fmt.Sprintf("the key %s is skipped, because its use is %s", quote(id), quote(use)))
+		} else if key, err := parseKey(fields); err != nil {
+			skipped.unreadable = append(skipped.unreadable, fmt.Sprintf("the key %s is skipped: %.200s", quote(id), err))
+		} else {
+			keys = append(keys, key)
 		}
 	}
-	return keys, nil
+	if len(keys) == 0 {
+		return nil, skipped, errors.New("the provider publishes no supported key for signatures")
+	}
+	return keys, skipped, nil
+}
+
+// parseKey ignores a key's certificates, which the library would refuse for defects such as a negative serial number.
+func parseKey(fields map[string]any) (key jose.JSONWebKey, _ error) {
+	maps.DeleteFunc(fields, func(name string, _ any) bool { return strings.HasPrefix(name, "x5") })
+	text, _ := json.Marshal(fields) // cannot fail: they were JSON
+	if err := key.UnmarshalJSON(text); err != nil {
+		return key, errors.New(strings.TrimPrefix(err.Error(), "go-jose/go-jose: "))
+	}
+	if !key.IsPublic() || !key.Valid() {
+		return key, errors.New("it is not a valid public key")
+	}
+	return jose.JSONWebKey{Key: key.Key, KeyID: key.KeyID, Algorithm: key.Algorithm}, nil
 }
 
 func (r remote) get(ctx context.Context, url string, document any) error {

@@ -3,6 +3,7 @@ package oidc
 import (
 	"encoding/base64"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -89,15 +90,21 @@ func checkAlgorithm(name string) error {
 
 // identity checks all claims except the issuer.
 func (t *token) identity(p Provider, now time.Time) (auth.Identity, error) {
-	if found := t.registered.Audience; !slices.ContainsFunc(p.Audience, found.Contains) {
-		return auth.Identity{}, auth.Reject("the token has the wrong audience (aud): expected %s, found %s", quote(p.Audience...), quote(found...))
+	var found jwt.Audience
+	for _, claim := range p.AudienceClaim {
+		values, _ := stringsOf(lookUp(t.claims, claim))
+		found = append(found, values...)
+	}
+	if !slices.ContainsFunc(p.Audience, found.Contains) {
+		return auth.Identity{}, auth.Reject("the token has the wrong audience (%s): expected %s, found %s; %s",
+			strings.Join(p.AudienceClaim, ", "), quote(p.Audience...), quote(found...), t.listClaims())
 	}
 	if err := t.checkTimes(now); err != nil {
 		return auth.Identity{}, err
 	}
 	subject, _ := lookUp(t.claims, p.SubjectClaim).(string)
 	if subject == "" {
-		return auth.Identity{}, auth.Reject("the token has no subject: expected a string in the claim %q", p.SubjectClaim)
+		return auth.Identity{}, auth.Reject("the token has no subject: expected a string in the claim %q; %s", p.SubjectClaim, t.listClaims())
 	}
 	// At many providers, people can enter any address.
 	if p.SubjectClaim == "email" && fmt.Sprint(t.claims["email_verified"]) == "false" {
@@ -126,24 +133,37 @@ func (t *token) checkTimes(now time.Time) error {
 func (t *token) groups(claim string) (groups []string, note string) {
 	value := lookUp(t.claims, claim)
 	if value == nil {
+		note = fmt.Sprintf("the claim %q is missing; %s", claim, t.listClaims())
 		if lookUp(t.claims, "_claim_names."+claim) != nil || t.claims["hasgroups"] == true {
 			note = "group overflow: the provider left the groups out of the token, as Entra ID does above 200 groups; " +
 				"let it send only the groups that are assigned to the application"
 		}
 		return nil, note
 	}
+	groups, isComplete := stringsOf(value)
+	if !isComplete {
+		note = fmt.Sprintf("the claim %q has values that are ignored, because they are empty or not strings", claim)
+	}
+	return groups, note
+}
+
+// listClaims leaves out the values, which may be personal data.
+func (t *token) listClaims() string {
+	return "the token has the claims " + quote(slices.Sorted(maps.Keys(t.claims))...)
+}
+
+// stringsOf returns the non-empty strings of a claim that is a string or a list.
+func stringsOf(value any) (all []string, isComplete bool) {
 	items, isList := value.([]any)
 	if !isList {
 		items = []any{value}
 	}
 	for _, item := range items {
-		if group, _ := item.(string); group != "" {
-			groups = append(groups, group)
-		} else {
-			note = fmt.Sprintf("the claim %q has values that are ignored, because they are empty or not strings", claim)
+		if text, _ := item.(string); text != "" {
+			all = append(all, text)
 		}
 	}
-	return groups, note
+	return all, len(all) == len(items)
 }
 
 func (t *token) isSignedBy(key jose.JSONWebKey) bool {

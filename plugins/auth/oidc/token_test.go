@@ -82,7 +82,7 @@ func TestAuthenticateReadsSubjectAndGroups(t *testing.T) {
 		{"URL", "", "https://a.test/groups", claims{"https://a.test/groups": "a"}, "robot [a]"},
 		{"overflow", "", "", claims{"_claim_names": claims{"groups": "src1"}}, `robot [] "group overflow`},
 		{"hasgroups", "", "", claims{"hasgroups": true}, `robot [] "group overflow`},
-		{"email", "email", "", claims{"email": "a@b.test"}, `a@b.test [] ""`},
+		{"email", "email", "", claims{"email": "a@b.test"}, `a@b.test [] "the claim \"groups\" is missing; the token has the claims \"aud\" \"email\"`},
 		{"unverified email", "email", "", claims{"email": "a@b.test", "email_verified": false}, "unverified"},
 	} {
 		run(t, row.name, func(f *fixture) {
@@ -110,6 +110,7 @@ func TestAuthenticateUsesEachKeyOnlyForItsPurpose(t *testing.T) {
 		{"any algorithm", private, "PS512", "", "", accepted},
 		{"Ed25519", ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), "EdDSA", "EdDSA", "", accepted},
 		{"another algorithm", private, "PS256", "RS256", "", rejected},
+		{"SPIFFE", private, "RS256", "", "jwt-svid", accepted},
 		{"encryption", private, "RS256", "", "enc", rejected},
 	} {
 		run(t, row.name, func(f *fixture) {

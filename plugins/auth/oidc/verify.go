@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -46,7 +47,8 @@ func (c *keyCache) verify(ctx context.Context, t *token) error {
 	case s.keysRound <= firstFailure || !s.isUsable():
 		return fmt.Errorf("no known key of %s verifies the token: %w", c.provider.Name, s.explain(s.downloadErr))
 	case s.lacksKeyID(t):
-		return auth.Reject("the token's signature is from an unknown key (kid): expected %s, found %s", quote(s.ids()...), quote(t.header.KeyID))
+		reason := fmt.Sprintf("the token's signature is from an unknown key (kid): expected %s, found %s", quote(s.ids()...), quote(t.header.KeyID))
+		return auth.Reject("%s", strings.Join(append([]string{reason}, s.skipped.unreadable...), "; "))
 	}
 	return auth.Reject("the token's signature is invalid: no published key verifies it (kid %s, alg %s)", quote(t.header.KeyID), t.header.Algorithm)
 }

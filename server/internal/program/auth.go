@@ -45,6 +45,9 @@ func checkProviderFiles(providers []oidc.Provider) error {
 		if err == nil && p.ClientSecretFile != "" {
 			_, err = secretfile.Read("auth.oidc.client_secret_file", p.ClientSecretFile, secretfile.LineBytesMax)
 		}
+		if err == nil && p.CLIClientSecretFile != "" {
+			_, err = secretfile.Read("auth.oidc.cli_client_secret_file", p.CLIClientSecretFile, secretfile.LineBytesMax)
+		}
 		if err != nil {
 			return fmt.Errorf("provider %s: %w", p.Name, err)
 		}

@@ -100,7 +100,7 @@ func (s *Service) probeProviders(ctx context.Context) answer.BrokerProviders {
 		result.Error = err.Error()
 	}
 	for _, p := range providers {
-		result.Providers = append(result.Providers, answer.Provider{Name: p.Name, Issuer: p.Issuer, Problem: p.Problem, Unusable: p.Unusable})
+		result.Providers = append(result.Providers, answer.Provider{Name: p.Name, Issuer: p.Issuer, Problem: p.Problem, Unusable: p.Unusable, Note: p.Note})
 	}
 	return result
 }

@@ -29,6 +29,9 @@ func (l *login) authorize(ctx context.Context, client oauthflow.Client) (oauthfl
 	if err != nil {
 		return oauthflow.Token{}, err
 	}
+	if err := client.CheckClient(ctx, attempt); err != nil {
+		return oauthflow.Token{}, err
+	}
 	results := make(chan url.Values, 1)
 	server := &http.Server{Handler: callback(attempt.State, results), ReadTimeout: time.Minute, WriteTimeout: time.Minute}
 	var wg sync.WaitGroup
@@ -45,8 +48,7 @@ func (l *login) authorize(ctx context.Context, client oauthflow.Client) (oauthfl
 	select {
 	case query := <-results:
 		if query.Get("code") == "" {
-			reason := strings.TrimSpace(query.Get("error") + " " + query.Get("error_description"))
-			return oauthflow.Token{}, fmt.Errorf("the provider has refused the login: %.300q", reason)
+			return oauthflow.Token{}, fmt.Errorf("the provider has refused the login: %s", oauthflow.Refusal(query))
 		}
 		if err := client.CheckIssuer(ctx, query.Get("iss")); err != nil {
 			return oauthflow.Token{}, err

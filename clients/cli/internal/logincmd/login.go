@@ -55,7 +55,10 @@ func (l *login) run(ctx context.Context) error {
 		return err
 	}
 	token, err := l.authorize(ctx, flow)
-	if err != nil {
+	if errors.Is(err, oauthflow.ErrClient) {
+		return fmt.Errorf("%w; the client %s probably needs a secret, so ask an administrator to give trunkline login its own client, "+
+			"with cli_client_id and perhaps cli_client_secret_file in auth.oidc", err, words.Name(saved.Provider.ClientID))
+	} else if err != nil {
 		return err
 	}
 	saved.SetToken(token)
@@ -117,7 +120,7 @@ func (l *login) verify(ctx context.Context, to *target.Target, saved *savedlogin
 	}
 	if refusal, ok := errors.AsType[*trunkline.ServerError](err); ok && errors.Is(err, trunkline.ErrNotAuthenticated) {
 		return nil, &trunkline.ServerError{Code: refusal.Code, Text: "the provider has issued a token, but the server refuses it: " + refusal.What() +
-			"; ask an administrator to add your identity to a user. The server's audit log names the failed check"}
+			"; ask an administrator to " + remedy(refusal.What(), saved.Token) + ". The server's audit log names the failed check"}
 	} else if err != nil {
 		return nil, err
 	}
@@ -134,6 +137,17 @@ func (l *login) verify(ctx context.Context, to *target.Target, saved *savedlogin
 	saved.User = user.Name
 	saved.Cluster = c.Info().Trunkline.Cluster
 	return user, nil
+}
+
+// remedy returns what an administrator must do about a refused token.
+func remedy(refusal, token string) string {
+	switch {
+	case strings.Contains(refusal, "identity"):
+		return "add your identity to a user"
+	case strings.Count(token, ".") != 2:
+		return "add the client's id to the provider's audience, because its access token is opaque"
+	}
+	return "check the provider's options"
 }
 
 func (l *login) report(saved *savedlogin.Login, identity string) error {

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"regexp"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -65,5 +66,17 @@ func TestAuthorizeSendsCodeOnlyToTheProviderThatIssuedIt(t *testing.T) {
 	}
 	if ownCodes.Load() != 1 || foreignCodes.Load() != 0 {
 		t.Errorf("the provider has received %d codes, and the other site %d", ownCodes.Load(), foreignCodes.Load())
+	}
+}
+
+func TestRemedyFitsTheRefusal(t *testing.T) {
+	for _, row := range [][3]string{
+		{"no user has the identity corp:sub=a", "a.b.c", "add your identity"},
+		{"authentication failed", "a", "opaque"},
+		{"authentication failed", "a.b.c", "options"},
+	} {
+		if got := remedy(row[0], row[1]); !strings.Contains(got, row[2]) {
+			t.Errorf("%q: %s", row, got)
+		}
 	}
 }

@@ -253,14 +253,17 @@ func (x *ProvidersResponse) GetProviders() []*Provider {
 }
 
 type Provider struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Issuer        string                 `protobuf:"bytes,2,opt,name=issuer,proto3" json:"issuer,omitempty"`
-	Problem       string                 `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
-	Unusable      bool                   `protobuf:"varint,4,opt,name=unusable,proto3" json:"unusable,omitempty"`
-	Browser       *Browser               `protobuf:"bytes,5,opt,name=browser,proto3" json:"browser,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state                    protoimpl.MessageState `protogen:"open.v1"`
+	Name                     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Issuer                   string                 `protobuf:"bytes,2,opt,name=issuer,proto3" json:"issuer,omitempty"`
+	Problem                  string                 `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
+	Unusable                 bool                   `protobuf:"varint,4,opt,name=unusable,proto3" json:"unusable,omitempty"`
+	Browser                  *Browser               `protobuf:"bytes,5,opt,name=browser,proto3" json:"browser,omitempty"`
+	Cli                      *Browser               `protobuf:"bytes,6,opt,name=cli,proto3" json:"cli,omitempty"`
+	Note                     string                 `protobuf:"bytes,7,opt,name=note,proto3" json:"note,omitempty"`
+	KeysDownloadedUnixMillis int64                  `protobuf:"varint,8,opt,name=keys_downloaded_unix_millis,json=keysDownloadedUnixMillis,proto3" json:"keys_downloaded_unix_millis,omitempty"`
+	unknownFields            protoimpl.UnknownFields
+	sizeCache                protoimpl.SizeCache
 }
 
 func (x *Provider) Reset() {
@@ -328,6 +331,27 @@ func (x *Provider) GetBrowser() *Browser {
 	return nil
 }
 
+func (x *Provider) GetCli() *Browser {
+	if x != nil {
+		return x.Cli
+	}
+	return nil
+}
+
+func (x *Provider) GetNote() string {
+	if x != nil {
+		return x.Note
+	}
+	return ""
+}
+
+func (x *Provider) GetKeysDownloadedUnixMillis() int64 {
+	if x != nil {
+		return x.KeysDownloadedUnixMillis
+	}
+	return 0
+}
+
 type Browser struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	AuthUrl       string                 `protobuf:"bytes,1,opt,name=auth_url,json=authUrl,proto3" json:"auth_url,omitempty"`
@@ -335,6 +359,8 @@ type Browser struct {
 	ClientId      string                 `protobuf:"bytes,3,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
 	Scopes        []string               `protobuf:"bytes,4,rep,name=scopes,proto3" json:"scopes,omitempty"`
 	UsesIdToken   bool                   `protobuf:"varint,5,opt,name=uses_id_token,json=usesIdToken,proto3" json:"uses_id_token,omitempty"`
+	HasSecret     bool                   `protobuf:"varint,6,opt,name=has_secret,json=hasSecret,proto3" json:"has_secret,omitempty"`
+	PublicSecret  string                 `protobuf:"bytes,7,opt,name=public_secret,json=publicSecret,proto3" json:"public_secret,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -404,13 +430,29 @@ func (x *Browser) GetUsesIdToken() bool {
 	return false
 }
 
+func (x *Browser) GetHasSecret() bool {
+	if x != nil {
+		return x.HasSecret
+	}
+	return false
+}
+
+func (x *Browser) GetPublicSecret() string {
+	if x != nil {
+		return x.PublicSecret
+	}
+	return ""
+}
+
 type Grant struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Provider      string                 `protobuf:"bytes,1,opt,name=provider,proto3" json:"provider,omitempty"`
-	Code          string                 `protobuf:"bytes,2,opt,name=code,proto3" json:"code,omitempty"`
-	RedirectUrl   string                 `protobuf:"bytes,3,opt,name=redirect_url,json=redirectUrl,proto3" json:"redirect_url,omitempty"`
-	Verifier      string                 `protobuf:"bytes,4,opt,name=verifier,proto3" json:"verifier,omitempty"`
-	Nonce         string                 `protobuf:"bytes,5,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Provider    string                 `protobuf:"bytes,1,opt,name=provider,proto3" json:"provider,omitempty"`
+	Code        string                 `protobuf:"bytes,2,opt,name=code,proto3" json:"code,omitempty"`
+	RedirectUrl string                 `protobuf:"bytes,3,opt,name=redirect_url,json=redirectUrl,proto3" json:"redirect_url,omitempty"`
+	Verifier    string                 `protobuf:"bytes,4,opt,name=verifier,proto3" json:"verifier,omitempty"`
+	Nonce       string                 `protobuf:"bytes,5,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	// It replaces the fields 2 to 5. A plugin receives only the refresh tokens that it has returned.
+	RefreshToken  string `protobuf:"bytes,6,opt,name=refresh_token,json=refreshToken,proto3" json:"refresh_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -480,9 +522,18 @@ func (x *Grant) GetNonce() string {
 	return ""
 }
 
+func (x *Grant) GetRefreshToken() string {
+	if x != nil {
+		return x.RefreshToken
+	}
+	return ""
+}
+
 type RedeemResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Secret        string                 `protobuf:"bytes,1,opt,name=secret,proto3" json:"secret,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Secret string                 `protobuf:"bytes,1,opt,name=secret,proto3" json:"secret,omitempty"`
+	// The refresh token is optional.
+	RefreshToken  string `protobuf:"bytes,2,opt,name=refresh_token,json=refreshToken,proto3" json:"refresh_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -524,6 +575,13 @@ func (x *RedeemResponse) GetSecret() string {
 	return ""
 }
 
+func (x *RedeemResponse) GetRefreshToken() string {
+	if x != nil {
+		return x.RefreshToken
+	}
+	return ""
+}
+
 var File_protocol_pluginpb_auth_v1_auth_proto protoreflect.FileDescriptor
 
 const file_protocol_pluginpb_auth_v1_auth_proto_rawDesc = "" +
@@ -542,27 +600,35 @@ const file_protocol_pluginpb_auth_v1_auth_proto_rawDesc = "" +
 	"\x10ProvidersRequest\x12\x14\n" +
 	"\x05probe\x18\x01 \x01(\bR\x05probe\"N\n" +
 	"\x11ProvidersResponse\x129\n" +
-	"\tproviders\x18\x01 \x03(\v2\x1b.trunkline.auth.v1.ProviderR\tproviders\"\xa2\x01\n" +
+	"\tproviders\x18\x01 \x03(\v2\x1b.trunkline.auth.v1.ProviderR\tproviders\"\xa3\x02\n" +
 	"\bProvider\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06issuer\x18\x02 \x01(\tR\x06issuer\x12\x18\n" +
 	"\aproblem\x18\x03 \x01(\tR\aproblem\x12\x1a\n" +
 	"\bunusable\x18\x04 \x01(\bR\bunusable\x124\n" +
-	"\abrowser\x18\x05 \x01(\v2\x1a.trunkline.auth.v1.BrowserR\abrowser\"\x9a\x01\n" +
+	"\abrowser\x18\x05 \x01(\v2\x1a.trunkline.auth.v1.BrowserR\abrowser\x12,\n" +
+	"\x03cli\x18\x06 \x01(\v2\x1a.trunkline.auth.v1.BrowserR\x03cli\x12\x12\n" +
+	"\x04note\x18\a \x01(\tR\x04note\x12=\n" +
+	"\x1bkeys_downloaded_unix_millis\x18\b \x01(\x03R\x18keysDownloadedUnixMillis\"\xde\x01\n" +
 	"\aBrowser\x12\x19\n" +
 	"\bauth_url\x18\x01 \x01(\tR\aauthUrl\x12\x1b\n" +
 	"\ttoken_url\x18\x02 \x01(\tR\btokenUrl\x12\x1b\n" +
 	"\tclient_id\x18\x03 \x01(\tR\bclientId\x12\x16\n" +
 	"\x06scopes\x18\x04 \x03(\tR\x06scopes\x12\"\n" +
-	"\ruses_id_token\x18\x05 \x01(\bR\vusesIdToken\"\x8c\x01\n" +
+	"\ruses_id_token\x18\x05 \x01(\bR\vusesIdToken\x12\x1d\n" +
+	"\n" +
+	"has_secret\x18\x06 \x01(\bR\thasSecret\x12#\n" +
+	"\rpublic_secret\x18\a \x01(\tR\fpublicSecret\"\xb1\x01\n" +
 	"\x05Grant\x12\x1a\n" +
 	"\bprovider\x18\x01 \x01(\tR\bprovider\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\tR\x04code\x12!\n" +
 	"\fredirect_url\x18\x03 \x01(\tR\vredirectUrl\x12\x1a\n" +
 	"\bverifier\x18\x04 \x01(\tR\bverifier\x12\x14\n" +
-	"\x05nonce\x18\x05 \x01(\tR\x05nonce\"(\n" +
+	"\x05nonce\x18\x05 \x01(\tR\x05nonce\x12#\n" +
+	"\rrefresh_token\x18\x06 \x01(\tR\frefreshToken\"M\n" +
 	"\x0eRedeemResponse\x12\x16\n" +
-	"\x06secret\x18\x01 \x01(\tR\x06secret2\xf2\x01\n" +
+	"\x06secret\x18\x01 \x01(\tR\x06secret\x12#\n" +
+	"\rrefresh_token\x18\x02 \x01(\tR\frefreshToken2\xf2\x01\n" +
 	"\x04Auth\x12K\n" +
 	"\fAuthenticate\x12\x1e.trunkline.auth.v1.Credentials\x1a\x1b.trunkline.auth.v1.Identity\x12V\n" +
 	"\tProviders\x12#.trunkline.auth.v1.ProvidersRequest\x1a$.trunkline.auth.v1.ProvidersResponse\x12E\n" +
@@ -594,17 +660,18 @@ var file_protocol_pluginpb_auth_v1_auth_proto_goTypes = []any{
 var file_protocol_pluginpb_auth_v1_auth_proto_depIdxs = []int32{
 	4, // 0: trunkline.auth.v1.ProvidersResponse.providers:type_name -> trunkline.auth.v1.Provider
 	5, // 1: trunkline.auth.v1.Provider.browser:type_name -> trunkline.auth.v1.Browser
-	0, // 2: trunkline.auth.v1.Auth.Authenticate:input_type -> trunkline.auth.v1.Credentials
-	2, // 3: trunkline.auth.v1.Auth.Providers:input_type -> trunkline.auth.v1.ProvidersRequest
-	6, // 4: trunkline.auth.v1.Auth.Redeem:input_type -> trunkline.auth.v1.Grant
-	1, // 5: trunkline.auth.v1.Auth.Authenticate:output_type -> trunkline.auth.v1.Identity
-	3, // 6: trunkline.auth.v1.Auth.Providers:output_type -> trunkline.auth.v1.ProvidersResponse
-	7, // 7: trunkline.auth.v1.Auth.Redeem:output_type -> trunkline.auth.v1.RedeemResponse
-	5, // [5:8] is the sub-list for method output_type
-	2, // [2:5] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	5, // 2: trunkline.auth.v1.Provider.cli:type_name -> trunkline.auth.v1.Browser
+	0, // 3: trunkline.auth.v1.Auth.Authenticate:input_type -> trunkline.auth.v1.Credentials
+	2, // 4: trunkline.auth.v1.Auth.Providers:input_type -> trunkline.auth.v1.ProvidersRequest
+	6, // 5: trunkline.auth.v1.Auth.Redeem:input_type -> trunkline.auth.v1.Grant
+	1, // 6: trunkline.auth.v1.Auth.Authenticate:output_type -> trunkline.auth.v1.Identity
+	3, // 7: trunkline.auth.v1.Auth.Providers:output_type -> trunkline.auth.v1.ProvidersResponse
+	7, // 8: trunkline.auth.v1.Auth.Redeem:output_type -> trunkline.auth.v1.RedeemResponse
+	6, // [6:9] is the sub-list for method output_type
+	3, // [3:6] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_protocol_pluginpb_auth_v1_auth_proto_init() }

@@ -98,6 +98,7 @@ func (l *loader) applyAuthPlugin(a *Auth) {
 		l.absolute(oidcKey, &a.OIDC[i].CAFile)
 		l.absolute(oidcKey, &a.OIDC[i].TokenFile)
 		l.absolute(oidcKey, &a.OIDC[i].ClientSecretFile)
+		l.absolute(oidcKey, &a.OIDC[i].CLIClientSecretFile)
 	}
 	_, isConfigured := l.plugins["auth"][a.Plugin]
 	switch {
