@@ -227,3 +227,17 @@ groups:
         annotations:
           summary: "{{ $labels.key }} of {{ $labels.instance }} expires soon"
           description: Renew the certificate, and replace the file.
+      - alert: TrunklineProviderKeysStale
+        expr: trunkline_auth_provider_keys_age_seconds > 2 * 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot download the keys of identity provider {{ $labels.provider }}"
+          description: Logins fail when the keys are 24 hours old. Run trunkline doctor.
+      - alert: TrunklineProviderUnusable
+        expr: trunkline_auth_provider_usable == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot check tokens of identity provider {{ $labels.provider }}"
+          description: Run trunkline doctor.

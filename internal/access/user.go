@@ -85,7 +85,8 @@ func (s *Set) CheckChange(name string, u *User) *errcode.Error {
 	case !keeps && s.IsEmpty():
 		return errcode.New(errcode.BadArgs, "the first user must be an administrator who can log in", "add it with --admin and a password")
 	case !keeps:
-		return errcode.New(errcode.BadArgs, name+" is the last administrator who can log in", "add another one first")
+		return errcode.New(errcode.BadArgs, name+" is the last administrator who can log in with a stored credential",
+			"first give another administrator a password, a token, an nkey or a certificate")
 	case u == nil:
 		return nil
 	case name == Everybody && (u.Admin || len(u.Credentials()) > 0):

@@ -53,6 +53,15 @@ func (p hangingPlugin) Providers(ctx context.Context, probe bool) ([]auth.Provid
 	return p.Authenticator.Providers(ctx, probe)
 }
 
+// Exchange withholds the refresh token from the subject unrenewed.
+func (p hangingPlugin) Exchange(ctx context.Context, g auth.Grant) (auth.Tokens, error) {
+	tokens, err := p.Authenticator.Exchange(ctx, g)
+	if id, _ := p.Authenticate(ctx, auth.Credentials{Secret: tokens.Secret}); id.Subject == "unrenewed" {
+		tokens.RefreshToken = ""
+	}
+	return tokens, err
+}
+
 func startSignOn(t *testing.T, start func(testing.TB, testcluster.Options) *testcluster.Cluster, issuer string, o testcluster.Options) *signOn {
 	s := &signOn{T: t, provider: oidctest.New(issuer)}
 	corp := oidc.Provider{Name: "corp", Issuer: issuer, Audience: oidc.List{oidctest.Audience}}
@@ -277,7 +286,7 @@ func TestAuditAndConnectionsNameTheSubjectAtEveryBroker(t *testing.T) {
 		var audit string
 		for _, b := range s.cluster.Brokers {
 			for text := range strings.Lines(b.Log()) {
-				if strings.Contains(text, `"user":"shop"`) {
+				if strings.Contains(text, `"user":"shop"`) && !strings.Contains(text, `"event":"login"`) {
 					s.want(text, "corp:sub=robot")
 					audit += text
 				}
@@ -304,6 +313,20 @@ func TestEveryBrokerChecksItsProviders(t *testing.T) {
 		for _, b := range got.Brokers[:2] {
 			s.want(fmt.Sprintf("%+v", b), "503", "Unusable:false")
 		}
+	})
+}
+
+func TestMetricsShowAnUnreachableProvider(t *testing.T) {
+	withSignOn(t, testcluster.Options{Alone: true}, func(s *signOn) {
+		s.administer("USER ALTER shop admin=true")
+		scrape := func() string {
+			return s.http(s.broker.HTTPClient(), "GET /metrics", "", "Authorization", "Bearer "+s.tokenFor(time.Hour))
+		}
+		s.administer("CLUSTER PROVIDERS")
+		s.want(scrape(), `provider_healthy{provider="corp"} 1`, `provider_keys_age_seconds{provider="corp"} 1`)
+		s.provider.SetDown(true)
+		s.administer("CLUSTER PROVIDERS")
+		s.want(scrape(), `provider_healthy{provider="corp"} 0`, `provider_usable{provider="corp"} 1`, `provider_keys_age_seconds{provider="corp"} 5`)
 	})
 }
 

@@ -2,20 +2,19 @@ package pluginpool
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/plugins/auth"
 )
 
-// authTimeout limits a call, including the wait for a process. It is less than reloadTimeout, because of Redeem.
+// authTimeout limits a call, including the wait for a process. It is less than reloadTimeout, because of Exchange.
 const authTimeout = 15 * time.Second
 
 // Auth is the auth plugin of a broker, across its processes. A reload fails no call.
 type Auth struct {
 	optional
-	redeeming iolock.RWMutex // read-locked during Redeem
+	redeeming iolock.RWMutex // read-locked during Exchange
 }
 
 // NewAuth returns a plugin for Options.Auth. config is that of a shipped plugin.
@@ -28,7 +27,7 @@ func NewAuth(name string, config []byte) *Auth {
 	return a
 }
 
-// Auth returns the auth plugin, which is also an auth.Redeemer, or nil if none is configured.
+// Auth returns the auth plugin, which is also an auth.Exchanger, or nil if none is configured.
 func (p *Pool) Auth() auth.Authenticator {
 	if p.opt.Auth == nil {
 		return nil
@@ -50,16 +49,12 @@ func (a *Auth) Providers(ctx context.Context, probe bool) ([]auth.Provider, erro
 	})
 }
 
-// Redeem implements auth.Redeemer. A reload waits for the call, because a provider accepts each code only once.
-func (a *Auth) Redeem(ctx context.Context, g auth.Grant) (string, error) {
+// Exchange implements auth.Exchanger. A reload waits for the call, because a provider accepts each grant only once.
+func (a *Auth) Exchange(ctx context.Context, g auth.Grant) (auth.Tokens, error) {
 	a.redeeming.RLock()
 	defer a.redeeming.RUnlock()
-	return callAuth(ctx, a, func(ctx context.Context, plugin auth.Authenticator) (string, error) {
-		redeemer, ok := plugin.(auth.Redeemer)
-		if !ok {
-			return "", errors.New("the auth plugin offers no login with a browser")
-		}
-		return redeemer.Redeem(ctx, g)
+	return callAuth(ctx, a, func(ctx context.Context, plugin auth.Authenticator) (auth.Tokens, error) {
+		return auth.Exchange(ctx, plugin, g)
 	})
 }
 

@@ -60,7 +60,7 @@ func TestAuthCallOutlivesReloadButNotCrash(t *testing.T) {
 			var call sync.WaitGroup
 			call.Go(func() {
 				if row.redeems {
-					_, err = a.Redeem(t.Context(), auth.Grant{})
+					_, err = a.Exchange(t.Context(), auth.Grant{})
 				} else {
 					_, err = a.Authenticate(t.Context(), auth.Credentials{})
 				}

@@ -2,8 +2,10 @@ package web
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
+	"os"
 	"sync"
 	"time"
 
@@ -32,18 +34,37 @@ type exchange struct {
 	mu       sync.Mutex // guards the deadlines of the connection, and these fields
 	endedAt  time.Time  // zero: the server has not ended the request
 	reading  bool       // a read of the body is in progress
+	received bool       // the whole request has arrived
 	finished bool       // the connection may serve another request
 }
 
 func newExchange(w http.ResponseWriter, r *http.Request, cancel context.CancelCauseFunc) *exchange {
-	return &exchange{ResponseWriter: w, conn: http.NewResponseController(w), cancel: cancel, onlyReads: r.Method == http.MethodGet}
+	return &exchange{ResponseWriter: w, conn: http.NewResponseController(w), cancel: cancel, onlyReads: onlyReads(r), received: r.Body == http.NoBody}
+}
+
+func onlyReads(r *http.Request) bool {
+	return r.Method == http.MethodGet || r.Method == http.MethodHead
+}
+
+// endLogin ends the request with its login. A change that has arrived completely gets its answer, because its outcome
+// would otherwise be unknown.
+func (x *exchange) endLogin(why *errcode.Error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.onlyReads || !x.received {
+		x.endLocked(why)
+	}
 }
 
 // end ends the request, also if it waits for the client. It does not block.
 func (x *exchange) end(why *errcode.Error) {
-	x.cancel(why)
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	x.endLocked(why)
+}
+
+func (x *exchange) endLocked(why *errcode.Error) {
+	x.cancel(why)
 	if x.finished || !x.endedAt.IsZero() {
 		return
 	}
@@ -124,7 +145,18 @@ func (b *body) Read(p []byte) (n int, _ error) {
 	x.setReading(false, time.Time{})
 	b.spent += time.Since(begin)
 	x.session.Pace(gate.In, n, x.pause)
+	if errors.Is(b.err, io.EOF) && !x.completeBody() {
+		b.err = os.ErrDeadlineExceeded // as if the bytes had not been buffered
+	}
 	return n, b.err
+}
+
+// completeBody notes the end of the body, and reports whether it has come before the end of the request.
+func (x *exchange) completeBody() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.received = x.endedAt.IsZero()
+	return x.received
 }
 
 func (x *exchange) setReading(reading bool, until time.Time) {

@@ -7,12 +7,14 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 )
 
 // pipeWriter applies read deadlines to a connection, as the http.ResponseWriter of a server does.
@@ -52,5 +54,41 @@ func TestBodyHasOneDeadlineForAllReads(t *testing.T) {
 				t.Errorf("%s: got %v after %s", c.name, err, time.Since(begin))
 			}
 		})
+	}
+}
+
+func TestOnlyAChangeThatHasArrivedOutlastsItsLogin(t *testing.T) {
+	for _, row := range []struct {
+		method          string
+		body            io.Reader
+		isRead, isEnded bool
+	}{
+		{"GET", nil, false, true},
+		{"HEAD", nil, false, true},
+		{"DELETE", nil, false, false},
+		{"POST", strings.NewReader("a"), true, false},
+		{"POST", strings.NewReader("a"), false, true},
+	} {
+		r := httptest.NewRequest(row.method, "/", row.body)
+		isEnded := false
+		x := newExchange(httptest.NewRecorder(), r, func(error) { isEnded = true })
+		b := &body{ReadCloser: r.Body, of: x}
+		if row.isRead {
+			_, _ = io.ReadAll(b) // the next read repeats an error
+		}
+		x.endLogin(errClosing)
+		if _, err := io.ReadAll(b); isEnded != row.isEnded || (err != nil) != row.isEnded {
+			t.Errorf("%+v: ended %v, and the body returns %v", row, isEnded, err)
+		}
+	}
+}
+
+func TestStatusChallengesInTheSchemeOfTheRequest(t *testing.T) {
+	for sent, want := range map[string]string{"": "Basic", "Basic YTpi": "Basic", "Bearer a": `Bearer realm="Trunkline", error="invalid_token"`} {
+		w := httptest.NewRecorder()
+		Refuse(w, &http.Request{Header: http.Header{"Authorization": {sent}}}, gate.ErrWrong)
+		if got := w.Header().Get("WWW-Authenticate"); !strings.HasPrefix(got, want) {
+			t.Errorf("%q: %s", sent, got)
+		}
 	}
 }

@@ -57,6 +57,7 @@ func NewGate(o GateOptions) *Gate {
 // Handler answers a request that was admitted. The request's context ends with an *errcode.Error as its cause when the
 // login ends or the server shuts down. The body and the answer pass at the rate of the user's quota. The answer may take
 // any time, but a write fails if the client accepts nothing for some seconds. The handler limits the size of the body.
+// A change outlasts its login once the handler has read the whole body.
 type Handler func(http.ResponseWriter, *http.Request, *service.Client)
 
 var (
@@ -98,7 +99,7 @@ func (g *Gate) serve(w http.ResponseWriter, r *http.Request, h Handler) *errcode
 		return errRemote
 	}
 	client.SetLocalAddress(g.clientAddress(r))
-	if x.session, err = g.Service.Gate().Open(as, false, x.end); err != nil {
+	if x.session, err = g.Service.Gate().Open(as, false, x.endLogin); err != nil {
 		g.Service.Gate().Refused(as.Actor(r.RemoteAddr), err)
 		return err
 	}
@@ -110,7 +111,7 @@ func (g *Gate) serve(w http.ResponseWriter, r *http.Request, h Handler) *errcode
 	memory := g.Service.Budget().NewReservation(budget.HTTP)
 	defer memory.Release()
 	if memory.Wait(ctx, g.bodyMemory(r)) != nil {
-		return budget.ErrFull
+		return Ended(r.WithContext(ctx), budget.ErrFull)
 	}
 	r = r.WithContext(budget.NewContext(ctx, memory))
 	if r.Body != http.NoBody {

@@ -24,8 +24,16 @@ func LogIn(svc *service.Service, r *http.Request) (*service.Client, *errcode.Err
 type loginKey struct{}
 
 // WithLogin returns a request that a Gate takes for one of an earlier login, for as long as its credential is valid.
+// With the zero Login, the request needs credentials of its own, but their absence is no failed login.
 func WithLogin(r *http.Request, as gate.Login) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), loginKey{}, as))
+}
+
+// ExtendLogin lets a request continue under a renewed login. w is the writer that its Handler has received.
+func ExtendLogin(w http.ResponseWriter, as gate.Login) {
+	if x, ok := w.(*exchange); ok {
+		_ = x.session.Extend(as) // otherwise the request ends with its earlier login
+	}
 }
 
 func logIn(svc *service.Service, r *http.Request) (*service.Client, gate.Login, *errcode.Error) {
@@ -36,7 +44,8 @@ func logIn(svc *service.Service, r *http.Request) (*service.Client, gate.Login, 
 		p.Certificate = r.TLS.VerifiedChains[0][0]
 	}
 	as, resumed := r.Context().Value(loginKey{}).(gate.Login)
-	if !resumed || !svc.Gate().HasUsers() {
+	usesProof := as.User == "" && (p.HasSecret() || p.Certificate != nil)
+	if !resumed || usesProof || !svc.Gate().HasUsers() {
 		var err *errcode.Error
 		if as, err = svc.Gate().LogIn(r.Context(), r.RemoteAddr, p); err != nil {
 			return nil, as, err
@@ -49,10 +58,14 @@ func logIn(svc *service.Service, r *http.Request) (*service.Client, gate.Login, 
 }
 
 // Status sets the headers that belong to an error, and returns its status and the error to show.
-func Status(w http.ResponseWriter, err *errcode.Error) (int, *errcode.Error) {
+func Status(w http.ResponseWriter, r *http.Request, err *errcode.Error) (int, *errcode.Error) {
 	if err.Code == errcode.NotAuthenticated {
 		w.Header().Set("WWW-Authenticate", `Basic realm="Trunkline", charset="UTF-8"`)
 		hint := "send a user and its password, or a bearer token"
+		if access.BearerToken(r.Header.Get("Authorization")) != "" { // RFC 6750
+			w.Header().Set("WWW-Authenticate", `Bearer realm="Trunkline", error="invalid_token"`)
+			hint = "get a new token; an administrator finds the failed check with trunkline user test-token"
+		}
 		if gate.Choices(err) != nil {
 			hint = "use basic authentication, with a matching user, and the token as the password"
 		}
@@ -63,8 +76,8 @@ func Status(w http.ResponseWriter, err *errcode.Error) (int, *errcode.Error) {
 }
 
 // Refuse answers a request with an error in plain text.
-func Refuse(w http.ResponseWriter, err *errcode.Error) {
-	status, err := Status(w, err)
+func Refuse(w http.ResponseWriter, r *http.Request, err *errcode.Error) {
+	status, err := Status(w, r, err)
 	http.Error(w, err.Error(), status)
 }
 
@@ -88,6 +101,9 @@ func FaultOf(err *errcode.Error) Fault {
 
 // Fail answers a request with an error in JSON.
 func Fail(w http.ResponseWriter, r *http.Request, err *errcode.Error) {
+	if onlyReads(r) {
+		err = Ended(r, err)
+	}
 	if AcceptsEvents(r) && err.Code.Retriable() { // a browser's EventSource gives up after any other status than 200
 		protect(w.Header())
 		w.Header().Set("Content-Type", EventStream)
@@ -95,7 +111,7 @@ func Fail(w http.ResponseWriter, r *http.Request, err *errcode.Error) {
 		_, _ = fmt.Fprintf(w, "event: error\ndata: %s\n\n", text) // fails only if the client has gone
 		return
 	}
-	status, err := Status(w, err)
+	status, err := Status(w, r, err)
 	WriteJSON(w, status, map[string]Fault{"error": FaultOf(err)})
 }
 

@@ -64,7 +64,7 @@ func (ws *WebSockets) upgrade(w http.ResponseWriter, r *http.Request) {
 		ws.refusals.Do(func() { // a browser hides the answer from its page
 			ws.opt.Logger.Warn("refused a WebSocket; at most one per second is logged", "client", r.RemoteAddr, "err", err.What, "do", err.Hint)
 		})
-		Refuse(w, err)
+		Refuse(w, r, err)
 		return
 	}
 	nc, err := connOf(r).Upgrade(w, r)

@@ -3,7 +3,9 @@ package gate
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"log/slog"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,6 +22,38 @@ type Audit struct {
 	// Each kind has its own limit, so that a flood of failures hides no change, and no user hides those of another.
 	refusals, logins *kind
 	changes          *sync.Map // of *kind, by user
+	admissions       *admissions
+}
+
+// admissions remembers the recorded logins, because every HTTP request logs in. It starts again after admissionsTime or
+// admissionsMax logins, which only repeats lines.
+type admissions struct {
+	kind
+	mu    sync.Mutex
+	seen  map[admission]bool // guarded by mu
+	until time.Time          // guarded by mu
+}
+
+type admission struct {
+	user, host string
+	secretHash [sha256.Size]byte
+}
+
+const (
+	admissionsTime = time.Hour
+	admissionsMax  = 10_000
+)
+
+func (a *admissions) add(login admission) (isNew bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if now := time.Now(); now.After(a.until) || len(a.seen) >= admissionsMax {
+		a.seen = make(map[admission]bool)
+		a.until = now.Add(admissionsTime)
+	}
+	isNew = !a.seen[login]
+	a.seen[login] = true
+	return isNew
 }
 
 type kind struct {
@@ -37,10 +71,11 @@ const (
 
 func newAudit(log *slog.Logger) Audit {
 	return Audit{
-		log:      log,
-		changes:  new(sync.Map),
-		refusals: &kind{event: "refused", limit: rate.NewLimiter(failureRate, failureBurst)},
-		logins:   &kind{event: "login failed", limit: rate.NewLimiter(failureRate, failureBurst)},
+		log:        log,
+		changes:    new(sync.Map),
+		admissions: &admissions{kind: kind{event: "login", limit: rate.NewLimiter(changeRate, changeBurst)}},
+		refusals:   &kind{event: "refused", limit: rate.NewLimiter(failureRate, failureBurst)},
+		logins:     &kind{event: "login failed", limit: rate.NewLimiter(failureRate, failureBurst)},
 	}
 }
 
@@ -59,6 +94,14 @@ func (a Audit) Changed(by Actor, request string, failure errcode.Code) {
 // Refused records a request that lacks a permission.
 func (a Audit) Refused(by Actor, err *errcode.Error) {
 	a.record(a.refusals, by, "reason", errcode.Clean(err.What))
+}
+
+// admitted records a login through the auth plugin, unless it repeats a recent login from the same host.
+func (a Audit) admitted(by Actor, secretHash [sha256.Size]byte, details ...any) {
+	host, _, _ := net.SplitHostPort(by.Address)
+	if a.admissions.add(admission{by.User, host, secretHash}) {
+		a.record(&a.admissions.kind, by, details...)
+	}
 }
 
 // reportPause is how long after the first line that is left out their number is logged.

@@ -1,7 +1,9 @@
 package gate
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"time"
@@ -15,6 +17,9 @@ import (
 // SetSessionMax limits the duration of later logins through the auth plugin. 0 is no limit.
 func (g *Gate) SetSessionMax(d time.Duration) { g.sessionMax.Store(int64(d)) }
 
+// SessionMax returns the value of SetSessionMax.
+func (g *Gate) SessionMax() time.Duration { return time.Duration(g.sessionMax.Load()) }
+
 // externalSecret returns the secret that the auth plugin should check, or "".
 func (g *Gate) externalSecret(p access.Proof) string {
 	if g.plugin.auth == nil {
@@ -25,11 +30,12 @@ func (g *Gate) externalSecret(p access.Proof) string {
 
 // verdict is the result of a secret's check by the auth plugin.
 type verdict struct {
-	owner   auth.Identity // zero unless the secret is valid
-	login   Login         // has an Identity if the secret is valid, and a User if that may log in
-	matched access.Identity
-	reason  string         // of a refusal, for administrators
-	refusal *errcode.Error // for the client
+	owner      auth.Identity // zero unless the secret is valid
+	login      Login         // has an Identity if the secret is valid, and a User if that may log in
+	matched    access.Identity
+	secretHash [sha256.Size]byte // zero after a refusal
+	reason     string            // of a refusal, for administrators
+	refusal    *errcode.Error    // for the client
 }
 
 // judge asks the plugin for the owner of a secret, and selects its user. The user current wins if the proof leaves a choice.
@@ -45,7 +51,7 @@ func (g *Gate) judge(ctx context.Context, p access.Proof, secret, current string
 	}
 	claims := access.Claims{Provider: owner.Provider, Issuer: owner.Issuer, Subject: owner.Subject, Groups: owner.Groups}
 	v := verdict{owner: owner, login: Login{Identity: claims.Identity().String(), Expires: owner.Expiry}}
-	if limit := time.Duration(g.sessionMax.Load()); limit > 0 && limit < time.Until(owner.Expiry) {
+	if limit := g.SessionMax(); limit > 0 && limit < time.Until(owner.Expiry) {
 		v.login.Expires = time.Now().Add(limit)
 	}
 	if p.User == "" {
@@ -62,17 +68,22 @@ func (g *Gate) judge(ctx context.Context, p access.Proof, secret, current string
 		return v
 	}
 	v.matched = match.Identity
+	v.secretHash = sha256.Sum256([]byte(secret))
 	v.login.User = match.User
 	v.login.credential = match.Identity.Credential()
 	return v
 }
 
-// admit returns the login of a verdict, or records its refusal.
+// admit records a verdict, and returns its login or its refusal.
 func (g *Gate) admit(ctx context.Context, address string, v verdict) (Login, *errcode.Error) {
 	if v.refusal == nil {
+		g.admitted(v.login.Actor(address), v.secretHash, "matched", v.matched.String(), "expires", v.login.Expires.UTC().Format(time.RFC3339))
 		return v.login, nil
 	}
 	details := []any{"reason", v.reason}
+	if v.login.Identity != "" {
+		details = append(details, "issuer", v.owner.Issuer, "groups", clipGroups(v.owner.Groups))
+	}
 	if v.owner.Note != "" {
 		details = append(details, "note", v.owner.Note)
 	}
@@ -81,6 +92,20 @@ func (g *Gate) admit(ctx context.Context, address string, v verdict) (Login, *er
 		_ = g.checks.run(ctx, address, func() bool { return false }) // delays the next guess, as a full lane does too
 	}
 	return Login{}, v.refusal
+}
+
+// clipGroups bounds the groups for a line of the log. The 200 groups of Entra ID fit.
+func clipGroups(groups []string) []string {
+	room := 8 << 10
+	shown := []string{}
+	for i, group := range groups {
+		room -= len(group) + len(`"",`)
+		if room < 0 {
+			return append(shown, fmt.Sprintf("(%d more)", len(groups)-i))
+		}
+		shown = append(shown, group)
+	}
+	return shown
 }
 
 // Explain says which user a token selects at this broker, or which check it fails. user is the client's choice, or "".
@@ -121,19 +146,29 @@ func Choices(refusal *errcode.Error) []string {
 	return nil
 }
 
-// BrowserLogins lists the providers at which people can log in with a browser. Everybody may see them.
+// BrowserLogins lists the providers at which people can log in with trunkline login. Everybody may see them.
 func (g *Gate) BrowserLogins(ctx context.Context) ([]answer.BrowserLogin, *errcode.Error) {
+	return g.listLogins(ctx, func(p auth.Provider) *auth.Browser { return cmp.Or(p.CLI, p.Browser) })
+}
+
+// ConsoleLogins works like BrowserLogins for the console, which may be another client of a provider.
+func (g *Gate) ConsoleLogins(ctx context.Context) ([]answer.BrowserLogin, *errcode.Error) {
+	return g.listLogins(ctx, func(p auth.Provider) *auth.Browser { return p.Browser })
+}
+
+func (g *Gate) listLogins(ctx context.Context, clientOf func(auth.Provider) *auth.Browser) ([]answer.BrowserLogin, *errcode.Error) {
 	providers, err := g.Providers(ctx, false)
 	isIncomplete := err != nil
 	all := []answer.BrowserLogin{}
 	for _, p := range providers {
-		b := p.Browser
+		b := clientOf(p)
 		if b == nil {
 			isIncomplete = isIncomplete || p.Unusable
 			continue
 		}
 		all = append(all, answer.BrowserLogin{
 			Name: p.Name, Issuer: p.Issuer, AuthURL: b.AuthURL, TokenURL: b.TokenURL, ClientID: b.ClientID, Scopes: b.Scopes, UsesIDToken: b.UsesIDToken,
+			HasSecret: b.HasSecret, PublicSecret: b.PublicSecret,
 		})
 	}
 	if len(all) == 0 && isIncomplete {
@@ -142,26 +177,28 @@ func (g *Gate) BrowserLogins(ctx context.Context) ([]answer.BrowserLogin, *errco
 	return all, nil
 }
 
-// Redeem exchanges the authorization code of a browser at an address for a token, which LogIn has yet to check.
-func (g *Gate) Redeem(ctx context.Context, address string, grant auth.Grant) (token string, _ *errcode.Error) {
-	redeemer, ok := g.plugin.auth.(auth.Redeemer)
-	if !ok {
-		return "", errcode.New(errcode.NotSupported, "this broker has no identity provider for browsers", "see docs/guides/sso.md")
+// Redeem exchanges the authorization code or refresh token of a browser at an address for a token, which LogIn has yet to check.
+func (g *Gate) Redeem(ctx context.Context, address string, grant auth.Grant) (tokens auth.Tokens, _ *errcode.Error) {
+	if g.plugin.auth == nil {
+		return auth.Tokens{}, errcode.New(errcode.NotSupported, "this broker has no identity provider for browsers", "see docs/guides/sso.md")
 	}
 	if g.checks.run(ctx, address, func() bool { return true }) != nil {
-		return "", errTooMany
+		return auth.Tokens{}, errTooMany
 	}
 	err := g.plugin.grants.call(ctx, func(ctx context.Context) (err error) {
-		token, err = redeemer.Redeem(ctx, grant)
+		tokens, err = auth.Exchange(ctx, g.plugin.auth, grant)
 		return err
 	})
 	if err == nil {
-		return token, nil
+		return tokens, nil
 	}
 	v := verdict{reason: fmt.Sprint("redeem the authorization code: ", withoutSecret(err.Error(), grant.Code)), refusal: errUnavailable}
+	if grant.RefreshToken != "" {
+		v.reason = "renew a console session: " + withoutSecret(err.Error(), grant.RefreshToken)
+	}
 	if auth.IsRejected(err) {
 		v.refusal = ErrWrong
 	}
 	_, refusal := g.admit(ctx, address, v)
-	return "", refusal
+	return auth.Tokens{}, refusal
 }

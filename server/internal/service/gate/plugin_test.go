@@ -35,6 +35,9 @@ func (p *scriptedPlugin) Authenticate(ctx context.Context, c auth.Credentials) (
 		id.Expiry = time.Now().Add(time.Microsecond)
 	case "long subject":
 		id.Subject = strings.Repeat("a", 1<<16)
+	case "other groups":
+		id.Subject = "alice"
+		id.Groups = []string{"/helpdesk", strings.Repeat("a", 1<<16)}
 	case "overflow":
 		id.Subject = "alice"
 		id.Note = "groups are missing"
@@ -99,6 +102,7 @@ func TestLogInReusesAnIdentityBriefly(t *testing.T) {
 func TestLogInRecordsWhyItRefusesAnIdentity(t *testing.T) {
 	for secret, want := range map[string]string{
 		"repeated-secret": "reason=(hidden)", "no time left": "expired", "long subject": "more than 512 bytes", "overflow": "groups are missing",
+		"other groups": `groups="[/helpdesk (1 more)]"`,
 	} {
 		var log bytes.Buffer
 		g, _ := gateWithPlugin(slog.NewTextHandler(&log, nil))
@@ -106,5 +110,18 @@ func TestLogInRecordsWhyItRefusesAnIdentity(t *testing.T) {
 		if err == nil || err.Code != errcode.NotAuthenticated || !strings.Contains(log.String(), want) {
 			t.Errorf("%s: got %v, and the log %s", secret, err, &log)
 		}
+	}
+}
+
+func TestLogInRecordsEachTokenOnceForEachHost(t *testing.T) {
+	var log bytes.Buffer
+	g, _ := gateWithPlugin(slog.NewTextHandler(&log, nil))
+	for _, login := range [][2]string{{"10.0.0.1:1", "hunter1"}, {"10.0.0.1:2", "hunter1"}, {"10.0.0.2:1", "hunter1"}, {"10.0.0.1:1", "hunter2"}} {
+		if _, err := g.LogIn(t.Context(), login[0], access.Proof{Token: login[1]}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := log.String(); strings.Count(got, "event=login user=shop") != 3 || !strings.Contains(got, "corp:sub=robot") || strings.Contains(got, "hunter") {
+		t.Error(got)
 	}
 }

@@ -70,13 +70,24 @@ func (s *Session) Renew(ctx context.Context, address string, p access.Proof) *er
 	case s.expiry == nil:
 		return nil
 	}
+	return s.Extend(l)
+}
+
+// Extend replaces the session's login by a newer login of the same user and identity. A session without an expiry gets none.
+func (s *Session) Extend(l Login) *errcode.Error {
+	if old := s.Login(); l.User != old.User || l.Identity != old.Identity {
+		return errOtherUser
+	}
+	g := s.gate
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if !g.state.Load().admits(l) {
 		return l.revoked()
 	}
 	s.login.Store(&l)
-	s.expiry.Reset(time.Until(l.Expires))
+	if s.expiry != nil {
+		s.expiry.Reset(time.Until(l.Expires))
+	}
 	return nil
 }
 

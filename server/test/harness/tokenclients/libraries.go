@@ -75,6 +75,7 @@ func (r *Run) startFranz() sendFunc {
 func (r *Run) startNATS() sendFunc {
 	ctx, getToken := r.t.Context(), r.options.TokenFunc()
 	conn, err := nats.Connect(r.options.Client,
+		nats.IgnoreAuthErrorAbort(), nats.MaxReconnects(-1),
 		nats.TokenHandler(func() string {
 			token, err := getToken(ctx)
 			r.succeeded(err)

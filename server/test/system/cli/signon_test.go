@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -157,4 +158,19 @@ trunkline: the provider has refused the login: "access_denied"`)
 		t.Fatalf("exit code %d\n%s", code, term.text())
 	}
 	play("$ trunkline user whoami\nsupport")
+}
+
+func TestLoginNeedsItsOwnClientBesideAConfidentialConsole(t *testing.T) {
+	t.Parallel()
+	p := oidctest.Start(t)
+	p.SetClientSecret("hunter2")
+	file := filepath.Join(t.TempDir(), "secret")
+	if err := os.WriteFile(file, []byte("hunter2"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	options := fmt.Sprintf("TRUNKLINE_AUTH_OIDC=[{name: corp, issuer: %q, audience: [trunkline, cli], client_secret_file: %q", p.Issuer, file)
+	_, _, play := startSignOn(t, p, options+"}]")
+	play("$ trunkline login 2>&1 | grep -o -e 'in a browser' -e cli_client_id\ncli_client_id")
+	_, _, play = startSignOn(t, p, options+fmt.Sprintf(", cli_client_id: cli, cli_client_secret_file: %q}]", file))
+	play("$ trunkline login &> said; trunkline user whoami\nroot (administrator)")
 }

@@ -39,7 +39,7 @@ func publishLines(c *call, m records.Message) *errcode.Error {
 	}
 	ctx := c.r.Context()
 	if budget.FromContext(ctx).Wait(ctx, records.LinesMemory(size)) != nil {
-		return budget.ErrFull
+		return web.Ended(c.r, budget.ErrFull)
 	}
 	var err *errcode.Error
 	m.Value, err = c.body(records.LinesBytesMax, records.ErrTooManyLines)
@@ -48,13 +48,13 @@ func publishLines(c *call, m records.Message) *errcode.Error {
 	}
 	results, err := c.gate.Records.PublishLines(ctx, c.client, m, format)
 	if err == nil {
-		writeReceipts(c.w, results)
+		writeReceipts(c.w, c.r, results)
 	}
 	return err
 }
 
 // writeReceipts answers with the status of the first failure. Its outcome is definite only if no record can be stored.
-func writeReceipts(w http.ResponseWriter, results []records.Result) {
+func writeReceipts(w http.ResponseWriter, r *http.Request, results []records.Result) {
 	status := http.StatusOK
 	all := receipts{Records: make([]receipt, len(results))}
 	mayHaveStored := false
@@ -72,7 +72,7 @@ func writeReceipts(w http.ResponseWriter, results []records.Result) {
 		fault := web.FaultOf(withHTTPHint(err))
 		all.Records[i].Error = new(fault)
 		if all.Error == nil {
-			status, _ = web.Status(w, err)
+			status, _ = web.Status(w, r, err)
 			fault.Message = fmt.Sprintf("record %d: %s", i+1, fault.Message)
 			all.Error = &fault
 		}

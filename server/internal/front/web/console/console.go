@@ -152,7 +152,7 @@ type console struct {
 func New(gate *web.Gate, url string) http.Handler {
 	c, mux := &console{gate: gate, url: url}, http.NewServeMux()
 	for _, page := range routes {
-		h := c.guard(page)
+		h := c.resume(c.guard(page))
 		mux.Handle("GET "+page.path, h)
 		if page.hasForm {
 			mux.Handle("POST "+page.path, h)
@@ -170,7 +170,7 @@ func New(gate *web.Gate, url string) http.Handler {
 		w.Header().Set("Referrer-Policy", "same-origin")
 		w.Header().Set("Cache-Control", "no-store")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
-		mux.ServeHTTP(w, c.sessions.resume(r))
+		mux.ServeHTTP(w, r)
 	})
 }
 
@@ -179,8 +179,12 @@ var errNoPage = errcode.New(errcode.BadAddress, "the console has no such page", 
 // formBytes is what a form may have in addition to a record.
 const formBytes = 1 << 20
 
+// formBytesMax allows three bytes for each byte of a record.
+func (c *console) formBytesMax() int64 { return 3*int64(c.gate.Records.PayloadMax) + formBytes }
+
 func (c *console) guard(page route) http.Handler {
 	return c.gate.Guard(func(w http.ResponseWriter, r *http.Request, client *service.Client) {
+		defer c.keepRenewing(w, r)()
 		v := c.newVisit(w, r, page)
 		v.client = client
 		var visible []section
@@ -189,7 +193,7 @@ func (c *console) guard(page route) http.Handler {
 				visible = append(visible, s)
 			}
 		}
-		err := v.parseForm(3*int64(c.gate.Records.PayloadMax) + formBytes) // a form may need three bytes for one
+		err := v.parseForm(c.formBytesMax())
 		v.set(data{"Sections": visible, "May": offers{client}, "Done": results[r.Form.Get("done")]})
 		v.set(data{"User": client.User(), "Identity": client.Identity(), "HasSession": c.sessions.has(r)})
 		if err == nil {
@@ -207,7 +211,7 @@ func (c *console) refuse(w http.ResponseWriter, r *http.Request, err *errcode.Er
 		c.newVisit(w, r, route{section: "/", title: "Trunkline"}).fail(err)
 		return
 	}
-	c.loginVisit(w, r).render(http.StatusUnauthorized, data{"Next": r.URL.RequestURI()})
+	c.askForLogin(w, r)
 }
 
 // data is the input of a template.

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -132,7 +133,7 @@ func TestSessionsAreLimitedAndExpire(t *testing.T) {
 		logIn := func(user string) *http.Request {
 			<-time.After(time.Second)
 			r := httptest.NewRequest(http.MethodGet, "/", nil)
-			r.AddCookie(&http.Cookie{Name: cookieName(r), Value: s.begin(nil, gate.Trusted(user, ""))})
+			r.AddCookie(&http.Cookie{Name: cookieName(r), Value: s.begin(nil, gate.Trusted(user, ""), auth.Grant{})})
 			return r
 		}
 		other, oldest, second := logIn("bert"), logIn("anna"), logIn("anna")

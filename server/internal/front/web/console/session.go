@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"net"
@@ -12,8 +13,9 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/iolock"
+	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/front/web"
 	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 )
 
@@ -24,14 +26,29 @@ const (
 	loginBytes  = 128 << 10 // a token may have 32 KiB, and a form may need three bytes for one
 )
 
-// session is a browser's login. It has no secret, and web.Gate refuses it once the user's credential has changed.
+// session is a browser's login. web.Gate refuses it once the user's credential has changed.
 type session struct {
-	login gate.Login
-	end   time.Time
+	state    atomic.Pointer[sessionState] // written under renewing
+	end      time.Time                    // no renewal extends it
+	provider string                       // at which the browser has logged in; empty: it has used the login form
+	renewing iolock.Mutex                 // held during a renewal, because a provider may accept a refresh token only once
 
 	// An identity is the same credential when it is added again, so a session must remember its removal.
 	watch     *gate.Session // nil unless it has an identity
-	isRevoked *atomic.Bool
+	isRevoked atomic.Bool
+}
+
+func (s *session) login() gate.Login { return s.state.Load().login }
+
+// isOver reports whether only a new login helps. s may be nil.
+func (s *session) isOver() bool { return s == nil || s.isRevoked.Load() || !time.Now().Before(s.end) }
+
+// validLogin returns the zero Login if the session is nil or over, or if its token has expired.
+func (s *session) validLogin() (_ gate.Login, ok bool) {
+	if s.isOver() || s.login().HasExpired() {
+		return gate.Login{}, false
+	}
+	return s.login(), true
 }
 
 // sessionKey is the hash of a cookie, so that the time of a lookup shows nothing about cookies.
@@ -40,7 +57,7 @@ type sessionKey [sha256.Size]byte
 // sessions are kept in the memory of one broker.
 type sessions struct {
 	mu  sync.Mutex
-	all map[sessionKey]session
+	all map[sessionKey]*session
 }
 
 // cookieName has the port, because brokers on one host share cookies.
@@ -51,7 +68,9 @@ func cookieName(r *http.Request) string {
 
 // cookieOf returns the session cookie without a value.
 func (c *console) cookieOf(r *http.Request) *http.Cookie {
-	isSecure := usesHTTPS(r) || c.url == "https://"+r.Host
+	// A browser that has visited a provider is at c.url, whatever a proxy reports. The login form also works at other addresses.
+	isAtURL := strings.HasPrefix(r.URL.Path, "/login/") || strings.TrimSuffix(c.url, ":443") == "https://"+strings.TrimSuffix(r.Host, ":443")
+	isSecure := usesHTTPS(r) || isAtURL && strings.HasPrefix(c.url, "https:")
 	return &http.Cookie{Name: cookieName(r), Path: "/", HttpOnly: true, Secure: isSecure, SameSite: http.SameSiteLaxMode}
 }
 
@@ -70,25 +89,29 @@ func keyOf(r *http.Request) sessionKey {
 	return sha256.Sum256([]byte(cookie.Value))
 }
 
-// begin returns the value of the cookie for a new session.
-func (s *sessions) begin(users *gate.Gate, login gate.Login) string {
-	added := session{login: login, isRevoked: new(atomic.Bool)}
+// begin returns the value of the cookie for a new session. renewal is zero unless the browser has visited a provider.
+func (s *sessions) begin(users *gate.Gate, login gate.Login, renewal auth.Grant) string {
+	now := time.Now()
+	added := &session{end: now.Add(sessionTime), provider: renewal.Provider}
 	if login.Identity != "" {
+		added.end = now.Add(min(sessionTime, cmp.Or(users.SessionMax(), sessionTime)))
+		lasting := login
+		lasting.Expires = time.Time{}
 		var err *errcode.Error
-		added.watch, err = users.Open(login, true, func(*errcode.Error) { added.isRevoked.Store(true) }) // as relayed, it uses no quota
+		added.watch, err = users.Open(lasting, true, func(*errcode.Error) { added.isRevoked.Store(true) }) // as relayed, it uses no quota
 		added.isRevoked.CompareAndSwap(false, err != nil)
 	}
+	added.setState(sessionState{login: login, refreshToken: renewal.RefreshToken})
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.all == nil {
-		s.all = make(map[sessionKey]session)
+		s.all = make(map[sessionKey]*session)
 	}
-	now := time.Now()
 	var own []sessionKey
 	for key, old := range s.all {
-		if now.After(old.end) {
+		if old.isOver() {
 			s.removeLocked(key)
-		} else if old.login.User == login.User && old.login.Identity == login.Identity {
+		} else if old.login().User == login.User && old.login().Identity == login.Identity {
 			own = append(own, key)
 		}
 	}
@@ -97,38 +120,31 @@ func (s *sessions) begin(users *gate.Gate, login gate.Login) string {
 		s.removeLocked(own[0])
 	}
 	value := rand.Text()
-	added.end = now.Add(sessionTime)
-	if !login.Expires.IsZero() && login.Expires.Before(added.end) {
-		added.end = login.Expires
-	}
 	s.all[sha256.Sum256([]byte(value))] = added
 	return value
 }
 
 func (s *sessions) removeLocked(key sessionKey) {
-	s.all[key].watch.Close()
-	delete(s.all, key)
+	if old := s.all[key]; old != nil {
+		old.isRevoked.Store(true)
+		old.watch.Close()
+		delete(s.all, key)
+	}
 }
 
-func (s *sessions) find(r *http.Request) (gate.Login, bool) {
+// lookUp returns the session of a request, whether it is valid or not, or nil.
+func (s *sessions) lookUp(r *http.Request) *session {
 	key := keyOf(r)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	found := s.all[key]
-	return found.login, time.Now().Before(found.end) && !found.isRevoked.Load()
+	return s.all[key]
 }
+
+func (s *sessions) find(r *http.Request) (gate.Login, bool) { return s.lookUp(r).validLogin() }
 
 func (s *sessions) has(r *http.Request) bool {
 	_, ok := s.find(r)
 	return ok
-}
-
-// resume returns the request with the login of its session, if it has one.
-func (s *sessions) resume(r *http.Request) *http.Request {
-	if login, ok := s.find(r); ok {
-		return web.WithLogin(r, login)
-	}
-	return r
 }
 
 func (s *sessions) end(r *http.Request) {
@@ -175,10 +191,12 @@ func (c *console) login(w http.ResponseWriter, r *http.Request) {
 	v.finish(err, next)
 }
 
-func (v *visit) replaceSession(login gate.Login) {
+func (v *visit) replaceSession(login gate.Login) { v.beginSession(login, auth.Grant{}) }
+
+func (v *visit) beginSession(login gate.Login, renewal auth.Grant) {
 	v.sessions.end(v.r)
 	cookie := v.cookieOf(v.r)
-	cookie.Value = v.sessions.begin(v.gate.Service.Gate(), login)
+	cookie.Value = v.sessions.begin(v.gate.Service.Gate(), login, renewal)
 	http.SetCookie(v.w, cookie)
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -51,7 +50,7 @@ func (c *console) loginVisit(w http.ResponseWriter, r *http.Request) *visit {
 	v.set(data{"Next": "/", "SignOn": func() data {
 		ctx, cancel := context.WithTimeout(r.Context(), listTime)
 		defer cancel()
-		all, err := c.gate.Service.Gate().BrowserLogins(ctx)
+		all, err := c.gate.Service.Gate().ConsoleLogins(ctx)
 		return data{"Providers": all, "IsDown": err != nil}
 	}})
 	return v
@@ -87,7 +86,7 @@ func (c *console) startSignOn(w http.ResponseWriter, r *http.Request) {
 
 // beginAttempt returns the provider's URL.
 func (v *visit) beginAttempt(a attempt) (string, *errcode.Error) {
-	all, fault := v.gate.Service.Gate().BrowserLogins(v.r.Context())
+	all, fault := v.gate.Service.Gate().ConsoleLogins(v.r.Context())
 	if fault != nil {
 		return "", fault
 	}
@@ -134,10 +133,14 @@ func (c *console) finishSignOn(w http.ResponseWriter, r *http.Request) {
 	}
 	next := pathAfterLogin(a.Next)
 	v.set(data{"Next": next})
-	login, err := v.redeem(a)
+	var login gate.Login
+	tokens, err := v.redeem(a)
+	if err == nil {
+		login, err = c.gate.Service.Gate().LogIn(r.Context(), r.RemoteAddr, access.Proof{Token: tokens.Secret, User: a.User})
+	}
 	switch {
 	case err == nil:
-		v.replaceSession(login)
+		v.beginSession(login, auth.Grant{Provider: a.Provider, RefreshToken: tokens.RefreshToken})
 	case gate.Choices(err) != nil: // the choice begins another attempt, so that no token must be kept
 		v.show(data{"Page": "choose user", "Choices": gate.Choices(err), "Provider": a.Provider})
 		return
@@ -147,20 +150,16 @@ func (c *console) finishSignOn(w http.ResponseWriter, r *http.Request) {
 	v.finish(err, next)
 }
 
-func (v *visit) redeem(a attempt) (gate.Login, *errcode.Error) {
+func (v *visit) redeem(a attempt) (auth.Tokens, *errcode.Error) {
 	users := v.gate.Service.Gate()
 	query := v.r.URL.Query()
 	switch {
 	case query.Has("iss") && query.Get("iss") != a.Issuer: // RFC 9207
-		return gate.Login{}, users.RefuseLogin(v.r.RemoteAddr, errcode.New(errcode.NotAuthenticated, "another provider has responded", "log in again"))
+		return auth.Tokens{}, users.RefuseLogin(v.r.RemoteAddr, errcode.New(errcode.NotAuthenticated, "another provider has responded", "log in again"))
 	case query.Has("error"):
-		what := fmt.Sprintf("the provider has refused the login with %.40q", query.Get("error"))
-		return gate.Login{}, users.RefuseLogin(v.r.RemoteAddr, errcode.New(errcode.NotAuthenticated, what, "ask its administrator"))
+		what := "the provider has refused the login with " + oauthflow.Refusal(query)
+		return auth.Tokens{}, users.RefuseLogin(v.r.RemoteAddr, errcode.New(errcode.NotAuthenticated, what, "ask its administrator"))
 	}
 	grant := auth.Grant{Provider: a.Provider, Code: query.Get("code"), RedirectURL: a.RedirectURL, Verifier: a.Verifier, Nonce: a.Nonce}
-	token, err := users.Redeem(v.r.Context(), v.r.RemoteAddr, grant)
-	if err != nil {
-		return gate.Login{}, err
-	}
-	return users.LogIn(v.r.Context(), v.r.RemoteAddr, access.Proof{Token: token, User: a.User})
+	return users.Redeem(v.r.Context(), v.r.RemoteAddr, grant)
 }

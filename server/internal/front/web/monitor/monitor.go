@@ -53,7 +53,7 @@ func (s Source) guard(page func(http.ResponseWriter, *http.Request, *service.Cli
 			err = client.Authorize(service.Describe, service.Cluster())
 		}
 		if err != nil {
-			web.Refuse(w, err)
+			web.Refuse(w, r, err)
 			return
 		}
 		page(w, r, client)

@@ -74,8 +74,8 @@ func serveProfile(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func refuseProfile(w http.ResponseWriter, _ *http.Request, err *errcode.Error) {
+func refuseProfile(w http.ResponseWriter, r *http.Request, err *errcode.Error) {
 	w.Header().Set("X-Go-Pprof", "1") // makes go tool pprof print the text
-	status, err := web.Status(w, err)
+	status, err := web.Status(w, r, err)
 	http.Error(w, err.Text(), status)
 }

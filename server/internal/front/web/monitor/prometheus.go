@@ -235,6 +235,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	c.collectMirrors(out)
 	c.collectSources(samples(out))
 	c.collectBridges(samples(out))
+	c.collectProviders(samples(out))
 }
 
 func (c collector) collectBridges(out samples) {

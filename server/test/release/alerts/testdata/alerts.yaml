@@ -72,3 +72,12 @@ tests:
     promql_expr_test:
       - {eval_time: 15m, expr: count(ALERTS), exp_samples: []}
       - {eval_time: 24m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [{labels: '{alertname="TrunklineSwitchoverIncomplete"}', value: 1}]}
+  - name: the keys of one identity provider grow stale, and then expire
+    interval: 1m
+    input_series:
+      - {series: 'trunkline_auth_provider_keys_age_seconds{job="trunkline",instance="a",provider="corp"}', values: 0+60x1500}
+      - {series: 'trunkline_auth_provider_usable{job="trunkline",instance="a",provider="corp"}', values: 1x1439 0x60}
+    promql_expr_test:
+      - {eval_time: 90m, expr: count(ALERTS), exp_samples: []}
+      - {eval_time: 130m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [{labels: '{alertname="TrunklineProviderKeysStale"}', value: 1}]}
+      - {eval_time: 1450m, expr: 'count(ALERTS{alertstate="firing"})', exp_samples: [{labels: '{}', value: 2}]}

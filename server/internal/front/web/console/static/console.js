@@ -34,7 +34,7 @@ function isInUse(part) {
 async function refresh(part) {
   let problem = "";
   try {
-    const answer = await fetch(part.dataset.from ?? location.href);
+    const answer = await fetch(part.dataset.from ?? location.href, { headers: { "Trunkline-Refresh": "true" } });
     const page = parse(await answer.text());
     const fresh = page.getElementById(part.id);
     if (!fresh) problem = page.querySelector("[role=alert]")?.textContent ?? "Load the page again.";
