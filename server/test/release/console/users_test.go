@@ -70,3 +70,18 @@ func TestUserWithFewPermissions(t *testing.T) {
 	b.logIn("root", "secret", "root administrator", "clerk password, token")
 	b.looksWhole("users")
 }
+
+func TestFormOutlastsItsSession(t *testing.T) {
+	t.Parallel()
+	s := harness.StartIn(t, rarePings)
+	b := newTab(t, s)
+	dial(t, s, "SEND orders one tea", "USER ADD root admin=true password=secret")
+	b.open("/topics/orders/publish", "Password or token")
+	b.logIn("root", "secret", "Logged in as root")
+	b.await(`!!(document.querySelector("[name=value]").value = "a long correction")`)
+	b.await(`fetch("/logout", {method: "POST"}).then((r) => r.ok)`)
+	b.follow("Publish", "Log in again", "a long correction")
+	b.looksWhole("unsent-form")
+	b.await(`fetch("/login", {method: "POST", body: new URLSearchParams("user=root&secret=secret")}).then((r) => r.ok)`)
+	b.follow("Send the form again", "The record was stored", "a long correction")
+}
