@@ -27,6 +27,7 @@ const (
 	Level7        = datadir.Format7        // the state that docs/guides/upgrade.md lists
 	Level8        = datadir.Format8        // likewise
 	Level9        = datadir.Format9        // likewise
+	Level10       = datadir.Format10       // likewise
 )
 
 // firstVersion returns the first release that supports a level. Errors name it, because operators install versions.
@@ -40,8 +41,10 @@ func firstVersion(level int) string {
 		return "0.4.0"
 	case level == Level8:
 		return "0.5.0"
-	default:
+	case level == Level9:
 		return "0.6.0"
+	default:
+		return "0.7.0"
 	}
 }
 
