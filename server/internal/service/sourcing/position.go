@@ -79,10 +79,11 @@ func (h *history) resume(state bridging.Source, next record.Offset, nowMS int64)
 // copiedOffsets returns the ids of a source's origin and its ancestors, each with the offset below which the source has
 // copied that topic's records.
 func copiedOffsets(state *bridging.Source, next record.Offset) map[string]record.Offset {
-	all := map[string]record.Offset{state.Origin: next}
+	all := make(map[string]record.Offset)
 	for id, end := range state.Shared {
 		all[id] = min(end, next)
 	}
+	all[state.Origin] = next // last, because a topic is its own ancestor after a switchover and the way back
 	return all
 }
 

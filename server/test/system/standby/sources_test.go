@@ -25,4 +25,8 @@ func TestSourcesContinueExactlyAcrossSwitchovers(t *testing.T) {
 	scenario.AwaitSourced(t, p.primary, "ALL", "2 3 4 5 6 7")
 	scenario.DeclareStream(t, p.primary, "UPDATE", "JOBS", `"sources":[{"name":"ALL"}]`)
 	scenario.AwaitSourced(t, p.primary, "JOBS", "1 2 3 4 5 6 7")
+	p.run("trunkline mirror switchover primary; trunkline pub t 8")
+	scenario.AwaitSourced(t, p.standby, "JOBS", "1 2 3 4 5 6 7 8")
+	p.atPrimary("trunkline mirror switchover standby; trunkline pub t 9")
+	scenario.AwaitSourced(t, p.primary, "JOBS", "1 2 3 4 5 6 7 8 9")
 }
