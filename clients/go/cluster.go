@@ -121,16 +121,29 @@ type Election struct {
 	LostRecords int64 `json:"lost_records"`
 	// GivenUp has the brokers that were in sync. They delete the lost records when they return.
 	GivenUp []int32 `json:"given_up"`
+	// Silent has the running brokers that ForceElection has ignored. They delete the lost records too.
+	Silent []int32 `json:"silent,omitempty"`
 }
 
 // ElectUnclean gives a partition a leader although none of its in-sync replicas runs. The records that the new leader
 // lacks are lost, also acknowledged ones. With dryRun it changes nothing. A partition that has a leader is refused. The
 // request is never repeated, because another replica may be the only running one by then.
+//
+// The server waits up to 15 seconds until every running broker has described its replica, and otherwise refuses the election.
 func (c *Client) ElectUnclean(ctx context.Context, topic string, id PartitionID, dryRun bool) (*Election, error) {
+	return c.elect(ctx, topic, id, dryRun, "")
+}
+
+// ForceElection works like ElectUnclean, but ignores the brokers that stay silent, although they may have more records.
+func (c *Client) ForceElection(ctx context.Context, topic string, id PartitionID, dryRun bool) (*Election, error) {
+	return c.elect(ctx, topic, id, dryRun, " force=true")
+}
+
+func (c *Client) elect(ctx context.Context, topic string, id PartitionID, dryRun bool, options string) (*Election, error) {
 	if err := checkField("topic name", topic); err != nil {
 		return nil, err
 	}
-	text := fmt.Sprintf("CLUSTER ELECT %s/%d unclean=true", topic, id)
+	text := fmt.Sprintf("CLUSTER ELECT %s/%d unclean=true%s", topic, id, options)
 	if dryRun {
 		text += " dry_run=true"
 	}

@@ -14,6 +14,7 @@ type Election struct {
 	Topic     string // may be an internal one
 	Partition partition.ID
 	DryRun    bool
+	Force     bool // running brokers that do not describe their replicas are ignored
 }
 
 // CutPartition splits <topic>/<partition>. It does not check the name of the topic.
@@ -25,7 +26,7 @@ func CutPartition(text string) (topic string, id partition.ID, ok bool) {
 
 // ParseElection parses the arguments after CLUSTER ELECT.
 func ParseElection(args []string) (e Election, _ *errcode.Error) {
-	const usage = "use CLUSTER ELECT <topic>/<partition> unclean=true [dry_run=true]"
+	const usage = "use CLUSTER ELECT <topic>/<partition> unclean=true [dry_run=true] [force=true]"
 	if len(args) == 0 {
 		return e, errcode.New(errcode.BadArgs, "CLUSTER ELECT names no partition", usage)
 	}
@@ -39,6 +40,8 @@ func ParseElection(args []string) (e Election, _ *errcode.Error) {
 			unclean = true
 		case "dry_run=true":
 			e.DryRun = true
+		case "force=true":
+			e.Force = true
 		default:
 			return e, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64q is not known", arg), usage)
 		}

@@ -116,10 +116,11 @@ type Election struct {
 	DryRun     bool          `json:"dry_run"`
 	Leader     int32         `json:"leader"`
 	Epoch      record.Epoch  `json:"epoch"`
-	LogEnd     record.Offset `json:"log_end"`      // records from here on are lost
-	Lost       int64         `json:"lost_records"` // lower bound of the acknowledged ones among them
-	GivenUp    []int32       `json:"given_up"`     // brokers that were in sync
-	CertainEnd record.Offset `json:"certain_end"`  // from here on, other records may have been acknowledged
+	LogEnd     record.Offset `json:"log_end"`          // records from here on are lost
+	Lost       int64         `json:"lost_records"`     // lower bound of the acknowledged ones among them
+	GivenUp    []int32       `json:"given_up"`         // brokers that were in sync
+	CertainEnd record.Offset `json:"certain_end"`      // from here on, other records may have been acknowledged
+	Silent     []int32       `json:"silent,omitempty"` // running brokers that a forced election has ignored
 }
 
 // Confirmation is the result of CLUSTER CONFIRM.

@@ -20,6 +20,9 @@ loses nothing.
 The command does not ask for confirmation, so preview the effect with --dry-run. It fails if the partition has a
 working leader. trunkline cluster info lists the partitions without a leader.
 
+The election waits up to 15 seconds until every running broker has described its replica. It then fails and names the
+silent broker, which may have the most records. With --force, it elects one of the other replicas instead.
+
 With --all, the command runs an election for every offline partition, however many there are, and continues after a
 failure. It then lists the partitions that stay offline, for example because none of their replicas runs, and exits
 with an error if there are any. With --dry-run, it does the same for those that would stay offline.
@@ -32,11 +35,12 @@ The partitions of ` + GroupsTopic + ` hold the committed offsets of consumer gro
 const GroupsTopic = "__groups"
 
 func (s *Shell) electCommand() *cobra.Command {
-	var unclean, dryRun, all bool
+	var unclean, dryRun, all, force bool
 	var topic string
 	var id trunkline.PartitionID
 	cmd := &cobra.Command{
-		Use: "elect --unclean (TOPIC/PARTITION | --all) [--dry-run]", Short: "Run an unclean leader election, which can lose records", Long: electHelp,
+		Use:   "elect --unclean (TOPIC/PARTITION | --all) [--dry-run] [--force]",
+		Short: "Run an unclean leader election, which can lose records", Long: electHelp,
 		Example: "  trunkline cluster elect --unclean orders/2 --dry-run\n  trunkline cluster elect --unclean orders/2\n" +
 			"  trunkline cluster elect --unclean --all --dry-run\n  trunkline cluster elect --unclean --all",
 		Args: s.Args(0, 1), DisableFlagsInUseLine: true,
@@ -44,6 +48,7 @@ func (s *Shell) electCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&unclean, "unclean", false, "accept that acknowledged records can be lost")
 	cmd.Flags().BoolVar(&all, "all", false, "elect a leader for every offline partition, including those of "+GroupsTopic)
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the effect without changing anything")
+	cmd.Flags().BoolVar(&force, "force", false, "give up the records of running brokers that do not describe their replicas")
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 		if len(args) > 0 || all {
 			return nil, cobra.ShellCompDirectiveNoFileComp
@@ -65,7 +70,11 @@ func (s *Shell) electCommand() *cobra.Command {
 		}
 		return nil
 	}
-	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
+	cmd.RunE = s.Connected(func(ctx context.Context, client *trunkline.Client, _ []string) error {
+		var c elector = client
+		if force {
+			c = forcingElector{client}
+		}
 		if all {
 			return s.electAll(ctx, c, dryRun)
 		}
@@ -80,6 +89,13 @@ func (s *Shell) electCommand() *cobra.Command {
 		return err
 	})
 	return cmd
+}
+
+// forcingElector forces all its elections.
+type forcingElector struct{ *trunkline.Client }
+
+func (f forcingElector) ElectUnclean(ctx context.Context, topic string, id trunkline.PartitionID, dryRun bool) (*trunkline.Election, error) {
+	return f.ForceElection(ctx, topic, id, dryRun)
 }
 
 // leaderless returns the partitions that have no leader.
@@ -110,6 +126,9 @@ func describeElection(e *trunkline.Election) string {
 	fmt.Fprintf(&b, "the records from offset %d on %s lost; %s\n", e.LogEnd, are, count)
 	if len(e.GivenUp) > 0 {
 		fmt.Fprintf(&b, "they %s deleted on these brokers when they return: %s\n", are, words.Brokers(e.GivenUp))
+	}
+	if len(e.Silent) > 0 {
+		fmt.Fprintf(&b, "they %s also deleted on these running brokers, which have not described their replicas: %s\n", are, words.Brokers(e.Silent))
 	}
 	if e.CertainEnd < e.LogEnd {
 		fmt.Fprintf(&b, "at offsets %d to %d, broker %d may have other records than those that were acknowledged\n", e.CertainEnd, e.LogEnd-1, e.Leader)

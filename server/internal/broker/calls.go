@@ -95,7 +95,7 @@ func (b *Broker) registerCalls() {
 			return nil, b.flagOwn(ctx, a)
 		}),
 		callElect.Handler(func(ctx context.Context, a partitionArgs) (Election, error) {
-			return b.ElectUnclean(ctx, a.Topic, a.Partition, a.DryRun)
+			return b.ElectUnclean(ctx, a.Topic, a.Partition, a.DryRun, false)
 		}),
 		callRecent.Handler(func(_ context.Context, a topicArgs) ([][]byte, error) {
 			if t := b.topics.Lookup([]byte(a.Topic)); t != nil {

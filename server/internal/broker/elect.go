@@ -17,8 +17,9 @@ import (
 // Election is the result of ElectUnclean.
 type Election = replication.Election
 
-// ElectUnclean gives a partition without a leader one that may lack records. With dryRun it changes nothing.
-func (b *Broker) ElectUnclean(ctx context.Context, topic string, id partition.ID, dryRun bool) (e Election, _ error) {
+// ElectUnclean gives a partition without a leader one that may lack records. With dryRun it changes nothing. With
+// force it ignores the running brokers that do not describe their replicas.
+func (b *Broker) ElectUnclean(ctx context.Context, topic string, id partition.ID, dryRun, force bool) (e Election, _ error) {
 	t := b.topics.lookup([]byte(topic))
 	switch {
 	case t == nil:
@@ -46,7 +47,7 @@ func (b *Broker) ElectUnclean(ctx context.Context, topic string, id partition.ID
 	} else if !a.IsReplicated() && t.Set.Tier.IsOn {
 		return b.opener.giveUpOnlyCopy(ctx, t, int(id), dryRun)
 	}
-	e, err := t.state.replicas.ElectUnclean(ctx, catalog.PartID{TopicID: t.Meta.ID, Partition: int(id)}, dryRun)
+	e, err := t.state.replicas.ElectUnclean(ctx, catalog.PartID{TopicID: t.Meta.ID, Partition: int(id)}, dryRun, force)
 	if err != nil {
 		return Election{}, err
 	}

@@ -26,7 +26,7 @@ func TestElectUncleanServesDoubtfulLogInNewEpoch(t *testing.T) {
 			f.restart()
 			f.wantCode(f.topic().InDoubt(0), errcode.StorageUnavailable)
 			next := f.stored().Epochs[0] + 1
-			got, err := f.ElectUnclean(f.Context(), "t", 0, row.dryRun)
+			got, err := f.ElectUnclean(f.Context(), "t", 0, row.dryRun, false)
 			f.must(err)
 			equal(f, "election", got, Election{Leader: 1, Epoch: next, End: 3, Certain: 3})
 			f.queue.retryNow(catalog.DefaultStore)
@@ -58,7 +58,7 @@ func TestGiveUpOnlyCopyNeedsDeadBroker(t *testing.T) {
 				_, err := catalog.Register(f.Context(), f.store, catalog.LiveBroker{ID: 1}, catalog.Broker{Version: 1}, 0)
 				f.must(err)
 			}
-			_, err := f.ElectUnclean(f.Context(), "t", 0, row.dryRun)
+			_, err := f.ElectUnclean(f.Context(), "t", 0, row.dryRun, false)
 			f.wantError(err, row.want)
 			equal(f, "is in doubt", f.stored().Parts[0].IsInDoubt(), row.isInDoubt)
 		})

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"iter"
 	"slices"
 	"sync"
@@ -16,7 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
-// description describes an open replica. It is the answer to peer.KindReplica, whose body is a catalog.PartID. Both are
+// description describes an open replica. It is the answer to peer.KindReplica, whose body is a question. Both are
 // JSON. An empty answer means that there is no open replica.
 type description struct {
 	Broker        int32         `json:"broker"`
@@ -34,9 +35,20 @@ type description struct {
 	Unfit          bool          `json:"unfit,omitempty"`       // see Topic.IsUnfit and Options.IsConnected
 	TakesStart     bool          `json:"takes_start,omitempty"` // also from a replica that does not lead yet
 
+	IsGone bool `json:"gone,omitempty"` // see local.isGone; only Broker is set too
+
 	commitlog.Origin
 	Cleaned record.Offset `json:"cleaned,omitempty"` // see commitlog.Progress
 }
+
+// question asks for the description of a replica.
+type question struct {
+	catalog.PartID
+	KnowsGone bool `json:"knows_gone,omitempty"` // earlier versions would take description.IsGone for an empty log
+}
+
+// errGone is errNotOpen for a replica that has no records to offer, because its log is missing or quarantined.
+var errGone = fmt.Errorf("%w, because its log is missing or quarantined", errNotOpen)
 
 // longest returns the first log with the newest records. An empty log has no epoch, so that only its end counts.
 func longest(logs []description) description {
@@ -122,19 +134,21 @@ func (d *driver) describe() (l description) {
 }
 
 func (m *Manager) serveDescription(r *peer.Request) {
-	var id catalog.PartID
-	if err := json.Unmarshal(r.Body, &id); err != nil {
+	var q question
+	if err := json.Unmarshal(r.Body, &q); err != nil {
 		r.Reject(err)
 		return
 	}
 	var text []byte
-	if d := m.driver(id); d != nil {
+	if d := m.driver(q.PartID); d != nil {
 		l := d.describe()
 		isUnfit := d.part.topic.Load().IsUnfit
 		// A broker that has not seen itself join the ISR would not see the handover either.
 		seesAssignments := slices.Contains(d.part.assignment.Load().InSync, d.self)
 		l.Unfit = !seesAssignments || !m.opt.IsConnected() || isUnfit != nil && isUnfit()
 		text, _ = json.Marshal(l) // numbers: this cannot fail
+	} else if p := m.part(q.PartID); p != nil && q.KnowsGone && p.local.isGone.Load() {
+		text, _ = json.Marshal(description{Broker: m.opt.Broker, IsGone: true})
 	}
 	r.Answer(text)
 }
@@ -170,6 +184,9 @@ func (p *part) describeAt(ctx context.Context, broker int32) (*description, erro
 		if d := p.active.Load(); d != nil {
 			return new(d.describe()), nil
 		}
+		if p.local.isGone.Load() {
+			return nil, errGone
+		}
 		return nil, errNotOpen
 	}
 	to := p.m.opt.Link(broker)
@@ -178,8 +195,8 @@ func (p *part) describeAt(ctx context.Context, broker int32) (*description, erro
 	}
 	ctx, cancel := context.WithTimeout(ctx, describeTime)
 	defer cancel()
-	question, _ := json.Marshal(p.id) // a text and a number: this cannot fail
-	answer, err := to.Call(ctx, peer.KindReplica, question)
+	body, _ := json.Marshal(question{p.id, true}) // a text and a number: this cannot fail
+	answer, err := to.Call(ctx, peer.KindReplica, body)
 	defer answer.Free()
 	var l description
 	switch {
@@ -189,6 +206,8 @@ func (p *part) describeAt(ctx context.Context, broker int32) (*description, erro
 		return nil, errNotOpen
 	case json.Unmarshal(answer.Body, &l) != nil || l.Broker != broker:
 		return nil, errCodec
+	case l.IsGone:
+		return nil, errGone
 	}
 	return &l, nil
 }

@@ -1,12 +1,13 @@
 package replication
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -86,7 +87,11 @@ func (m *Manager) Review(ctx context.Context, s metadata.Store) error {
 // It also continues a partition after a recovery of the metadata, when all its replicas have reported their logs.
 func (p *part) electLongest(ctx context.Context) {
 	a := p.assignment.Load()
-	logs := p.candidates(ctx, a)
+	logs, silent := p.candidates(ctx, a)
+	if len(silent) > 0 {
+		p.log.Debug("partition has no leader yet", "err", errSilent(p.served.Address(), silent))
+		return
+	}
 	for _, one := range a.InSync {
 		if !one.IsWithdrawn() || !slices.ContainsFunc(logs, func(l description) bool { return l.Broker == one.Broker }) {
 			return
@@ -107,22 +112,24 @@ type Election struct {
 	// higher.
 	Committed record.Offset
 	Lost      []int32 // the brokers that were in sync
+	Silent    []int32 `json:",omitempty"` // the running brokers that a forced election has ignored
 }
 
 // ElectUnclean makes the running replica with the longest log the leader of a partition that has none. With dryRun it
-// only returns what would happen.
-func (m *Manager) ElectUnclean(ctx context.Context, id catalog.PartID, dryRun bool) (Election, *errcode.Error) {
+// only returns what would happen. Without force, every running broker must have described its replica.
+func (m *Manager) ElectUnclean(ctx context.Context, id catalog.PartID, dryRun, force bool) (Election, *errcode.Error) {
 	p := m.part(id)
 	if p == nil {
 		return Election{}, ErrSingleReplica
 	}
-	a, name := p.assignment.Load(), p.served.Address()
-	logs := p.candidates(ctx, a)
-	if a.HasLeader() && !p.hasFailedLeader(ctx, a) {
-		return Election{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%s has a leader, broker %d", name, a.Leader.Broker),
-			"an unclean election is for partitions without one; a dead leader is removed when its session has ended")
-	}
-	if len(logs) == 0 {
+	name := p.served.Address()
+	a, logs, silent, fault := p.awaitCandidates(ctx)
+	switch {
+	case fault != nil:
+		return Election{}, fault
+	case len(silent) > 0 && (!force || len(logs) == 0):
+		return Election{}, errSilent(name, silent)
+	case len(logs) == 0:
 		return Election{}, errcode.New(errcode.StorageUnavailable, "no replica of "+name+" is available",
 			fmt.Sprintf("start one of the brokers %v", a.Replicas))
 	}
@@ -132,7 +139,7 @@ func (m *Manager) ElectUnclean(ctx context.Context, id catalog.PartID, dryRun bo
 	}
 	e := Election{
 		Leader: best.Broker, Epoch: a.Epoch + 1, End: best.End, Certain: best.HighWatermark,
-		Committed: p.served.HighWatermark(), Lost: a.stored.InSyncBrokers(),
+		Committed: p.served.HighWatermark(), Lost: a.stored.InSyncBrokers(), Silent: silent,
 	}
 	for _, l := range logs {
 		if _, inSync := a.Entry(l.Broker); inSync {
@@ -191,10 +198,77 @@ func (p *part) elect(ctx context.Context, a *assignment, logs []description) *er
 	return nil
 }
 
-// candidates describes the open replicas of registered brokers, ordered by broker.
-func (p *part) candidates(ctx context.Context, a *assignment) []description {
-	all := slices.SortedFunc(p.describe(ctx, a), func(a, b description) int { return cmp.Compare(a.Broker, b.Broker) })
-	return slices.DeleteFunc(all, func(l description) bool {
-		return !p.m.lives(replica.Incarnation{Broker: l.Broker, Number: l.Incarnation})
-	})
+// candidates describes the open replicas of registered brokers, ordered by broker. The silent brokers are running, but have
+// not described their replicas, so they may have any number of records.
+func (p *part) candidates(ctx context.Context, a *assignment) (logs []description, silent []int32) {
+	brokers := slices.Sorted(slices.Values(a.Replicas))
+	answers := make([]*description, len(brokers))
+	errs := make([]error, len(brokers))
+	var calls sync.WaitGroup
+	for i, broker := range brokers {
+		calls.Go(func() { answers[i], errs[i] = p.describeAt(ctx, broker) })
+	}
+	calls.Wait()
+	live := *p.m.live.Load()
+	for i, l := range answers {
+		hasAnswered := l != nil || errors.Is(errs[i], errNotOpen) // it may be about to register
+		switch {
+		case l != nil && live.has(replica.Incarnation{Broker: l.Broker, Number: l.Incarnation}):
+			logs = append(logs, *l)
+		case errors.Is(errs[i], errGone):
+		case hasAnswered || live[brokers[i]] > 0:
+			silent = append(silent, brokers[i])
+		}
+	}
+	return logs, silent
+}
+
+const (
+	// silentWait is how long an unclean election waits for silent brokers. The default session of a dead broker ends sooner.
+	silentWait  = 15 * time.Second
+	silentPause = 200 * time.Millisecond
+	// seriesGap is the longest pause between the elections of one command, which share their wait for a broker.
+	seriesGap = time.Second
+)
+
+// expiredWait notes the brokers for which an election has waited in vain.
+type expiredWait struct {
+	brokers []int32
+	ended   time.Time // of the last election of the series
+}
+
+// awaitCandidates repeats candidates while a broker is silent. It fails if the partition has a working leader.
+func (p *part) awaitCandidates(ctx context.Context) (a *assignment, logs []description, silent []int32, _ *errcode.Error) {
+	begin := time.Now()
+	var expired []int32
+	if last := p.m.expiredWait.Load(); last != nil && begin.Sub(last.ended) < seriesGap {
+		expired = slices.Clone(last.brokers)
+	}
+	isAwaited := func(broker int32) bool { return !slices.Contains(expired, broker) }
+	for {
+		a = p.assignment.Load()
+		logs, silent = p.candidates(ctx, a)
+		if a.HasLeader() && !p.hasFailedLeader(ctx, a) {
+			return nil, nil, nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%s has a leader, broker %d", p.served.Address(), a.Leader.Broker),
+				"an unclean election is for partitions without one; a dead leader is removed when its session has ended")
+		}
+		isSettled := !slices.ContainsFunc(silent, isAwaited) && a == p.assignment.Load() // a replica that opens may withdraw
+		if isSettled || time.Since(begin) >= silentWait || !sleep(ctx, silentPause) {
+			break
+		}
+	}
+	expired = append(expired, silent...)
+	slices.Sort(expired)
+	p.m.expiredWait.Store(&expiredWait{slices.Compact(expired), time.Now()})
+	return a, logs, silent, nil
+}
+
+// errSilent refuses an unclean election that could delete the records of running brokers.
+func errSilent(name string, silent []int32) *errcode.Error {
+	var all []string
+	for _, broker := range silent {
+		all = append(all, fmt.Sprintf("broker %d is running, but has not described its replica of %s", broker, name))
+	}
+	return errcode.New(errcode.StorageUnavailable, strings.Join(all, "; "),
+		"try again when its logs are open; --force (force=true) elects another replica, and deletes the records that only a silent broker has")
 }

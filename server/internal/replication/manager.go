@@ -83,8 +83,9 @@ type Manager struct {
 	due          due
 	presumedDead presumedDead
 
-	session atomic.Pointer[session]
-	live    atomic.Pointer[liveSet]
+	session     atomic.Pointer[session]
+	live        atomic.Pointer[liveSet]
+	expiredWait atomic.Pointer[expiredWait]
 
 	changing iolock.Mutex // held while parts are added or removed
 	mu       sync.Mutex

@@ -15,7 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
-// local is the log of this broker. Only part.run uses it, except that others read lostStart and send restarts.
+// local is the log of this broker. Only part.run uses it, except that others read lostStart and isGone, and send restarts.
 type local struct {
 	log   commitlog.ReplicaLog // nil: it is not open
 	end   record.Offset        // of the records that the last driver has reported as written
@@ -26,6 +26,8 @@ type local struct {
 	lostStart  atomic.Bool  // its first segments are missing, and are fetched when there is a leader
 	compared   record.Epoch // the last epoch in which its start was compared with that of a leader
 	refetch    bool         // the log must be emptied and fetched again
+
+	isGone atomic.Bool // it is missing or quarantined, and no empty log has replaced it
 
 	restarts chan restartRequest
 }
@@ -119,6 +121,7 @@ func (p *part) ensureOpen() error {
 		_ = p.closeLog() // the next call recovers it
 	}
 	cause := p.openLog(false)
+	p.local.isGone.Store(isUnusable(cause))
 	if !isUnusable(cause) {
 		return cause
 	}
@@ -134,6 +137,7 @@ func (p *part) ensureOpen() error {
 		cause = errors.New("it is new")
 	}
 	p.log.Info("replica begins with an empty log, and will be fetched from the leader", "reason", cause)
+	p.local.isGone.Store(false)
 	return p.openLog(true)
 }
 
@@ -228,7 +232,7 @@ const verifyPause = 100 * time.Millisecond
 // log is only known to lack some, it counts as lost.
 func (d *driver) verify(a *assignment) bool {
 	p := d.part
-	logs := p.candidates(d.ctx, a)
+	logs, _ := p.candidates(d.ctx, a)
 	if len(logs) < a.MinInSync(p.settings().MinInSync) {
 		if d.following.failures++; d.following.failures == quietFailures {
 			p.log.Warn("replica has crashed, and leads when it has compared its log with others", "do", "start their brokers, or lower min.insync")

@@ -25,13 +25,14 @@ func (a clusterAdmin) elect(ctx context.Context, r request.Elect) (answer.Electi
 	if assigned, _ := t.Assignment(int(r.Partition)); !assigned.IsReplicated() && !assigned.IsInDoubt() && !t.Set.Tier.IsOn {
 		return answer.Election{}, r.SingleReplica()
 	}
-	e, err := a.broker.ElectUnclean(ctx, r.Topic, r.Partition, r.DryRun)
+	e, err := a.broker.ElectUnclean(ctx, r.Topic, r.Partition, r.DryRun, r.Force)
 	if err != nil {
 		return answer.Election{}, errcode.From(err, errcode.MetadataUnavailable)
 	}
 	return answer.Election{
 		Topic: r.Topic, Partition: r.Partition, DryRun: r.DryRun, Leader: e.Leader, Epoch: e.Epoch,
 		LogEnd: e.End, CertainEnd: e.Certain, Lost: int64(max(e.Committed-e.End, 0)), GivenUp: append([]int32{}, e.Lost...),
+		Silent: e.Silent,
 	}, nil
 }
 
