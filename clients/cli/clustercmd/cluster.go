@@ -142,7 +142,7 @@ func (c *cluster) await(ctx context.Context, patience time.Duration, done func()
 		select {
 		case <-tick.C:
 		case <-limit.C:
-			return fmt.Errorf("the cluster does not start within %v: %w; the logs in the directory of --data say more", patience, errSlow)
+			return fmt.Errorf("the cluster does not start within %v: %w; with --data DIR, the logs of the brokers stay in that directory", patience, errSlow)
 		case <-ctx.Done():
 			return ctx.Err()
 		case e := <-c.events:

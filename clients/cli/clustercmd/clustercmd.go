@@ -74,7 +74,8 @@ func (s *Shell) Commands() []*cobra.Command {
 		Use: "confirm", Short: "Resume retention after a recovery or a takeover", Args: s.Args(0, 0), RunE: s.Connected(s.confirm),
 		Long: "After trunkline-server --recover-metadata --lost-brokers, topics may have outdated settings, such as a shorter\n" +
 			"retention. Retention is therefore paused, and no records are deleted by age or size. Check the settings with trunkline\n" +
-			"topic info, correct them, and then run this command to resume retention.\n\n" +
+			"topic info, correct them, and then run this command to resume retention. Deleted topics and users, old passwords and\n" +
+			"revoked access rules may be back too, so also check trunkline user ls and trunkline acl ls.\n\n" +
 			"trunkline tier takeover pauses the retention of its topic in the same way, even on a standalone server.",
 		Example: "  trunkline cluster confirm", ValidArgsFunction: cobra.NoFileCompletions,
 	}, s.restartCommand(), s.upCommand()}...)
@@ -87,7 +88,8 @@ func (s *Shell) confirm(ctx context.Context, c *trunkline.Client, _ []string) er
 	case *s.JSON:
 		err = s.PrintJSON(map[string]bool{"was_paused": wasPaused})
 	case wasPaused:
-		_, err = fmt.Fprintln(s.Out, "the settings are confirmed; retention continues")
+		_, err = fmt.Fprintln(s.Out, "the settings are confirmed; retention continues\n"+
+			"after a recovery, also check for deleted topics and users, old passwords and revoked access rules, which may be back")
 	default:
 		_, err = fmt.Fprintln(s.Out, "nothing to confirm: retention is not paused")
 	}

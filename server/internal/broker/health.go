@@ -246,8 +246,9 @@ func (hc *HealthCheck) examineCluster(f *findings, state ClusterState) {
 	}
 	if hc.peers.RetentionPaused() {
 		f.add(problemUnconfirmed, false,
-			[]string{"retention is paused, because the metadata was recovered without the changes of some brokers, and may have old settings"},
-			"check the settings of all topics, then run trunkline cluster confirm")
+			[]string{"retention is paused, because the metadata was recovered without the changes of some brokers, and may have old settings; " +
+				"deleted topics and users, old passwords and revoked access rules may be back"},
+			"check the topics and their settings, the users and the access rules, then run trunkline cluster confirm")
 	}
 }
 

@@ -98,6 +98,11 @@ func (r *Recovery) Step(ctx context.Context, s metadata.Store, c catalog.Cluster
 	case all[0].Directory != r.saver.opt.Data.ID:
 		return catalog.WaitError(fmt.Sprintf("broker %d has the newest copy of the metadata, and recovers it", all[0].Broker))
 	}
+	for _, id := range all[0].Lost {
+		if !slices.Contains(plan.Lost, id) {
+			r.saver.opt.Logger.Warn("--lost-brokers names a broker that is unknown or takes part in the recovery; it is not given up", "id", id)
+		}
+	}
 	brokers, _ := catalog.BrokersIn(own.Keys) // the plan has read them
 	for _, b := range brokers {
 		if slices.Contains(plan.Lost, b.ID) && r.answers(ctx, b.ID, b.Address) {
@@ -114,6 +119,10 @@ func (r *Recovery) Step(ctx context.Context, s metadata.Store, c catalog.Cluster
 	r.saver.opt.Logger.Warn("the metadata was recovered from this broker's copy",
 		"keys", len(own.Keys), "generation", plan.Generation, "lost_brokers", plan.Lost,
 		"copies_have_diverged", plan.Diverged)
+	if len(plan.Lost) > 0 || plan.Diverged {
+		r.saver.opt.Logger.Warn("recent changes may be missing, so deleted topics and users, old passwords and revoked access rules may be back",
+			"do", "check them and the settings of topics, then run trunkline cluster confirm")
+	}
 	return nil
 }
 

@@ -127,7 +127,7 @@ func TestRecoveryWithoutABrokerPausesRetention(t *testing.T) {
 	c.SetFlags()
 	c.Verify()
 	c.Must(c.Leader, "TOPIC ALTER short retention.time=1s")
-	c.awaitOutput(c.Third, "trunkline doctor", "10", "retention is paused", "trunkline cluster confirm", "elect --unclean")
+	c.awaitOutput(c.Third, "trunkline doctor", "10", "retention is paused", "access rules", "trunkline cluster confirm", "elect --unclean")
 	for _, b := range c.Brokers { // also those that have no replica of it
 		c.awaitOutput(b, "trunkline cluster elect --unclean --all --dry-run", "0", fmt.Sprintf("would lead single/%d", lost))
 	}
@@ -141,7 +141,7 @@ func TestRecoveryWithoutABrokerPausesRetention(t *testing.T) {
 	if records := c.Leader.ReadAll("short", 0); len(records) != 1 {
 		t.Errorf("retention has left %v", records)
 	}
-	c.awaitOutput(c.Third, "trunkline cluster confirm", "0", "retention continues")
+	c.awaitOutput(c.Third, "trunkline cluster confirm", "0", "retention continues", "old passwords")
 	c.awaitOutput(c.Leader, "trunkline topic info short --json", "0", `"log_start":1`)
 }
 
