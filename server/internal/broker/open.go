@@ -112,6 +112,7 @@ func (op *opener) openAs(ctx context.Context, engine pluginpool.Engine, t *Topic
 	}
 	p := o.served
 	if p != nil {
+		p.SetDurability(engine.Description().Durability)
 		p.TakeOver(l)
 	} else {
 		p = commitlog.Open(name, l, op.optionsFor(t, engine.Description().Durability))
@@ -234,7 +235,7 @@ func (op *opener) optionsFor(t *Topic, durable string) commitlog.Options {
 // openRemote opens the partitions of t from first on that other brokers can lead. The replication opens the logs
 // that this broker has of them.
 func (op *opener) openRemote(t *Topic, first int) {
-	durable := "disk" // only stores on disk have replicas
+	durable := "disk" // until this broker opens a log, whose store has the word
 	if t.Meta.IsInMemory() {
 		durable = "memory"
 	}
@@ -284,6 +285,12 @@ func (op *opener) replicate(t *Topic) error {
 	if t.state.replicas == nil {
 		return nil
 	}
+	served := func(id int) *commitlog.Partition {
+		if newest := t.Current(); id < len(newest.partitions) {
+			return newest.at(id)
+		}
+		return t.at(id)
+	}
 	return t.state.replicas.SetTopic(&replication.Topic{
 		ID: t.Meta.ID, MinInSync: t.Set.InSyncMin(), Log: logSettings(t),
 		Sticky: isInternal(t.Meta.Name) && t.Meta.Partitions == 1, Assignments: t.Meta.Parts[:len(t.partitions)],
@@ -291,16 +298,14 @@ func (op *opener) replicate(t *Topic) error {
 			lacksTier := t.Current().Set.Tier.IsOn && !op.tiering.IsConfigured()
 			return lacksTier || t.Meta.Name == GroupsTopic && !op.peers.ReachesAll()
 		},
-		Partition: func(id int) *commitlog.Partition {
-			if newest := t.Current(); id < len(newest.partitions) {
-				return newest.at(id)
-			}
-			return t.at(id)
-		},
+		Partition: served,
 		OpenLog: func(ctx context.Context, name storage.Partition, o logdir.OpenOptions) (commitlog.Log, *storage.Cut, error) {
 			e, err := op.pool.Engine(ctx, t.Meta.Store())
 			if err != nil {
 				return nil, nil, err
+			}
+			if p := served(int(name.ID)); p != nil {
+				p.SetDurability(e.Description().Durability)
 			}
 			o.KeepAll = op.peers.RetentionPaused
 			l, cut, err := e.OpenLog(ctx, name, o)

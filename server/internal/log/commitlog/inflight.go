@@ -250,8 +250,8 @@ func (f *inFlight) canCommit() error {
 // durability returns the word for all records below end: the store's word if they are synced, and otherwise "page". It
 // asks the log and not the setting, which may have changed.
 func (f *inFlight) durability(l Log, end record.Offset) string {
-	if l.Durable() >= end || f.cfg.Durable != durableDisk {
-		return f.cfg.Durable
+	if word := f.cfg.durability(); l.Durable() >= end || word != durableDisk {
+		return word
 	}
 	return durablePage
 }

@@ -106,7 +106,10 @@ func (p *Partition) Written() (records, bytes int64) {
 }
 
 // Durability returns the word for records that are synced.
-func (p *Partition) Durability() string { return p.cfg.Durable }
+func (p *Partition) Durability() string { return p.cfg.durability() }
+
+// SetDurability takes that word from the store of a log that is opened after the partition.
+func (p *Partition) SetDurability(word string) { p.cfg.storeWord.Store(&word) }
 
 // Durabilities in acknowledgements, in addition to those that stores define.
 const (

@@ -46,6 +46,15 @@ type config struct {
 	name    storage.Partition
 	address string // for clients: "orders/2"
 	current atomic.Pointer[Settings]
+	// storeWord replaces Durable in acknowledgements, unless it is nil.
+	storeWord atomic.Pointer[string]
+}
+
+func (c *config) durability() string {
+	if word := c.storeWord.Load(); word != nil {
+		return *word
+	}
+	return c.Durable
 }
 
 func (c *config) settings() *Settings { return c.current.Load() }
