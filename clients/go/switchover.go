@@ -19,7 +19,7 @@ const (
 	switchPauseMin, switchPauseMax, switchPauseShare = 50 * time.Millisecond, time.Second, 20
 	// mirrorErrorPatience is how long a mirror may fail before the fence. It is enough for another broker to take the mirror over.
 	mirrorErrorPatience = 30 * time.Second
-	// firstCheckPatience is how long a completed switchover waits for the first report of the new standby.
+	// firstCheckPatience is how long a switchover waits for the first report of a new or resumed standby.
 	firstCheckPatience = 10 * time.Second
 )
 
@@ -39,6 +39,8 @@ type (
 type SwitchoverOptions struct {
 	DryRun  bool // make all checks and return the steps, but change nothing
 	Abandon bool // end an incomplete switchover, so that the other cluster stays the primary
+	// Force accepts old transactions, and owners and consumers that are not copied. The warnings of the result name them.
+	Force bool
 	// Progress, unless it is nil, is called when the step or the reasons for which it waits change.
 	Progress func(step string, reasons []string)
 }
@@ -205,6 +207,11 @@ func (s *switcher) send(ctx context.Context, c *switchSide, step switchover.Step
 		return violation("%s is answered without a role", text)
 	case m.Standby.IsPartial:
 		return c.refusal("it selects topics or groups, but a switchover needs a copy of the whole cluster")
+	case m.Standby.Role != "" && m.Standby.Peer == "" && time.Since(s.begin) < firstCheckPatience: // it has just been resumed
+		if err := backoff.Sleep(ctx, switchPauseMax/4); err != nil {
+			return err
+		}
+		return s.send(ctx, c, switchover.Step{})
 	case m.Standby.Role == "", m.Standby.Peer == "":
 		return c.refusal("its role is not decided yet", cmp.Or(m.Error, "trunkline mirror info shows why"))
 	case m.Error == "":
@@ -292,19 +299,40 @@ func (s *switcher) check(move switchover.Move) (reasons []string, _ error) {
 	}
 	mustBeReady := move.Action == switchover.Fence || s.options.DryRun
 	for _, c := range sides {
+		obstacles, pending := s.hindrances(c)
 		switch isFresh := c.hasCheckedSince(s.begin); {
-		case isFresh && len(c.mirror.Standby.Obstacles) > 0 && move.Action != switchover.Lift:
-			return nil, c.refusal(c.mirror.Standby.Obstacles...)
+		case isFresh && len(obstacles) > 0 && move.Action != switchover.Lift:
+			return nil, c.refusal(obstacles...)
+		case len(obstacles) > 0 && move.Action == switchover.Promote: // the server would accept those that can be forced
+			reasons = append(reasons, c.about(obstacles...)...)
 		case !mustBeReady:
 		case c.mirror.Error != "" && c.asked.Sub(c.failing) >= mirrorErrorPatience:
 			return nil, c.refusal(c.mirror.Error)
 		case !isFresh:
 			reasons = append(reasons, c.about(cmp.Or(c.mirror.Error, "its source is being checked once more"))...)
 		case c == &s.target:
-			reasons = append(reasons, c.about(c.mirror.Standby.Pending...)...)
+			reasons = append(reasons, c.about(pending...)...)
 		}
 	}
 	return reasons, nil
+}
+
+// hindrances returns what refuses and what delays the switchover in one cluster. The risks that Force accepts become warnings.
+func (s *switcher) hindrances(c *switchSide) (obstacles, pending []string) {
+	standby := c.mirror.Standby
+	obstacles = standby.Unforcible(standby.Obstacles)
+	switch {
+	case s.options.Force:
+		for _, risk := range c.about(standby.Forcible...) {
+			if !slices.Contains(s.result.Warnings, risk) {
+				s.result.Warnings = append(s.result.Warnings, risk)
+			}
+		}
+		return obstacles, standby.Unforcible(standby.Pending)
+	case len(obstacles) == 0 && len(standby.Obstacles) > 0:
+		return append(slices.Clone(standby.Obstacles), "to accept that, repeat the switchover with --force"), standby.Pending
+	}
+	return standby.Obstacles, standby.Pending
 }
 
 // addStep adds a move to the result, unless the move is being repeated, and returns its description.
@@ -363,7 +391,7 @@ func (s *switcher) take(ctx context.Context, move switchover.Move) (hasChanged b
 // plan adds the steps that a dry run would take.
 func (s *switcher) plan() error {
 	states := map[*switchSide]switchover.State{&s.target: s.target.state(), &s.other: s.other.state()}
-	s.result.Warnings = s.target.about(s.target.mirror.Warnings...)
+	s.result.Warnings = append(s.result.Warnings, s.target.about(s.target.mirror.Warnings...)...)
 	for {
 		move, err := s.next(states[&s.target], states[&s.other])
 		if err != nil || move == (switchover.Move{}) {
@@ -394,7 +422,7 @@ func (s *switcher) conclude(ctx context.Context) error {
 	if m.Error != "" || m.Standby.PeerRole == "" {
 		warnings = append(warnings, cmp.Or(m.Error, "it has not checked its source yet, so trunkline mirror info may show further differences"))
 	}
-	s.result.Warnings = slices.Concat(s.target.about(s.target.mirror.Warnings...), s.other.about(warnings...))
+	s.result.Warnings = slices.Concat(s.result.Warnings, s.target.about(s.target.mirror.Warnings...), s.other.about(warnings...))
 	return nil
 }
 

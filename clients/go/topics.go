@@ -37,6 +37,8 @@ type Topic struct {
 	Ignored []string `json:"ignored,omitempty"`
 	// Mirror is the name of a mirror while the topic is its read-only copy.
 	Mirror string `json:"mirror,omitempty"`
+	// IsKept is set if the source of that copy was deleted. Patterns do not select such a topic.
+	IsKept bool `json:"kept,omitempty"`
 	// Error is set instead of the other fields if the server could not read them.
 	Error errcode.Code `json:"error,omitempty"`
 }

@@ -57,3 +57,7 @@ func Advised(on Resource) (stream string, ok bool) {
 	stream, _, _ = strings.Cut(rest, ".")
 	return stream, stream != "" && !address.HasWildcard(stream)
 }
+
+// KeptPrefix begins the name of a standby's copy of a deleted topic after another topic has taken its name. No rule opens
+// such a copy, because the rules that have protected its records do not match the new name.
+const KeptPrefix = "__kept-"

@@ -163,6 +163,9 @@ func (s *Set) Decide(user string, action Action, on Resource) Decision {
 	if on.isReserved() {
 		return decideReserved(action.own(), on.Name)
 	}
+	if on.Kind == "topic" && strings.HasPrefix(on.Name, KeptPrefix) {
+		return Decision{Reason: "only administrators may use the renamed copy of a deleted topic"}
+	}
 	n := needOf(action, on.Kind)
 	d := s.decide(u, n, on)
 	if d.Rule == nil && n.onCluster != "" {

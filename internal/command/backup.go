@@ -112,13 +112,13 @@ func parseBackupChanges(c subcommand) (r request.BackupChanges, _ *errcode.Error
 }
 
 func parseBackupDeleted(c subcommand) (request.BackupDeleted, *errcode.Error) {
-	const usage = "group|user <name> <id>"
+	const usage = "topic|group|user <name> <id>"
 	if len(c.args) != 3 {
 		return request.BackupDeleted{}, c.miscounted(usage)
 	}
-	if c.args[0] != backup.DeletedGroup && c.args[0] != backup.DeletedUser {
+	if c.args[0] != backup.DeletedTopic && c.args[0] != backup.DeletedGroup && c.args[0] != backup.DeletedUser {
 		return request.BackupDeleted{}, errcode.New(errcode.BadArgs,
-			fmt.Sprintf("%q is neither group nor user", request.Clip(c.args[0])), "use BACKUP DELETED "+usage)
+			fmt.Sprintf("%q is not topic, group or user", request.Clip(c.args[0])), "use BACKUP DELETED "+usage)
 	}
 	return request.BackupDeleted{Kind: c.args[0], Name: c.args[1], ID: c.args[2]}, nil
 }

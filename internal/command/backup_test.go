@@ -37,7 +37,7 @@ func TestParseBackupRefusesBadArguments(t *testing.T) {
 	for _, args := range []string{
 		"LOG id", "LOG id 1 2", "READ id 1", "READ id 1 2 -1", "READ id 1 2 2147483648", "READ id 1 2 3 4",
 		"CHANGES", "CHANGES -1", "CHANGES topics", "CHANGES 0 all", "CHANGES 0 logs", "CHANGES 0 2s", "CHANGES 0 wait=-1s", "CHANGES 0 wait=",
-		"DELETED", "DELETED group g", "DELETED topic t id",
+		"DELETED", "DELETED group g", "DELETED broker t id",
 	} {
 		if _, err := parseBackup(args); err == nil || err.Code != errcode.BadArgs {
 			t.Errorf("%s: got %v", args, err)

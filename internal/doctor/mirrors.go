@@ -36,10 +36,13 @@ func (d *Report) mirror(m *answer.Mirror) {
 	isHealthy := d.roles(m) && len(faults) == 0 && len(m.Warnings) == 0
 	switch s := m.Standby; {
 	case s != nil && s.Stopped != "":
-		d.Warn("mirrors", "this cluster may have newer data than its source; to keep that data: trunkline mirror promote "+m.Name+
+		d.Warn("mirrors", "this cluster may have newer data than its source; to keep that data, stop the source and run trunkline mirror promote "+m.Name+
 			" --force; to follow the source as it is now: trunkline mirror resume "+m.Name, "%s has stopped: %s", m.Name, s.Stopped)
 	case m.Error != "" && s != nil && s.Role != "" && !switchover.Role(s.Role).Follows():
 		d.Warn("mirrors", "check the other cluster and the mirror's configuration", "%s cannot check the other cluster: %s", m.Name, m.Error)
+	case m.Error != "" && s != nil: // the primary may well be running
+		d.Warn("mirrors", "check the primary and the mirror's configuration; if the primary is lost, see docs/guides/standby.md#fail-over-after-a-disaster",
+			"%s is waiting: %s", m.Name, m.Error)
 	case m.Error != "":
 		d.Warn("mirrors", "check the source and the mirror's configuration; if the source is permanently unavailable: trunkline mirror promote "+
 			m.Name+" --force, which gives up the records that are not copied",
@@ -125,6 +128,12 @@ func topicFaults(m *answer.Mirror, details string) (faults []Fault) {
 		topic := "topic " + words.Name(t.Name)
 		switch {
 		case m.Standby != nil && slices.ContainsFunc(m.Standby.Differences, func(d answer.Difference) bool { return d.Topic == t.Name }):
+		case t.IsKept:
+			faults = append(faults, Fault{false, topic + " has stopped: " + t.Error,
+				"delete the copy with trunkline topic rm, or make it a topic of this cluster: trunkline mirror promote " + m.Name + " " + t.Name + " --force"})
+		case t.State == answer.MirrorStopped && m.Standby != nil: // after a promotion, both clusters would accept its records
+			faults = append(faults, Fault{false, topic + " has stopped: " + t.Error,
+				"the copy may have records that the source lacks; save them with trunkline sub before you delete the copy"})
 		case t.State == answer.MirrorStopped:
 			faults = append(faults, Fault{false, topic + " has stopped: " + t.Error,
 				"the copy may have records that the source lacks; save them and delete the copy to start again, or keep it: trunkline mirror promote " +

@@ -44,7 +44,7 @@ type BackupChanges struct {
 
 // BackupDeleted has the arguments of BACKUP DELETED.
 type BackupDeleted struct {
-	Kind string // backup.DeletedGroup or backup.DeletedUser
+	Kind string // backup.DeletedTopic, backup.DeletedGroup or backup.DeletedUser
 	Name string
 	ID   string // of a group, or the reference of a user
 }

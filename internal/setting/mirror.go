@@ -35,15 +35,36 @@ func (t *Topic) HasSameMirrored(other *Topic) bool {
 	return !slices.ContainsFunc(MirroredKeys(), func(key string) bool { return own[key] != others[key] })
 }
 
+// ReadOnly says why clients cannot write to a topic. With the zero value, they can.
+type ReadOnly struct {
+	// Mirror names the mirror whose read-only copy the topic is.
+	Mirror string
+	// IsFenced is set if the topic is no copy, and has Mirror only because a switchover has fenced the cluster. Open
+	// transactions may still write to it.
+	IsFenced bool
+	// IsMigrating is set if the mirror has the option kafka or nats, so that a promotion is its normal end.
+	IsMigrating bool
+	// IsKept is set for a standby's copy of a topic that the primary no longer has. Such a copy records no subjects, and no
+	// pattern selects it.
+	IsKept bool
+}
+
 // CheckWritable refuses a change to the records of a mirror's copy, or of a fenced cluster.
-func (t *Topic) CheckWritable(name string) *errcode.Error {
+func (r ReadOnly) CheckWritable(name string) *errcode.Error {
 	switch {
-	case t.Mirror == "":
+	case r.Mirror == "":
 		return nil
-	case t.IsFenced:
-		return ErrFenced("topic "+name+" is read-only", t.Mirror)
+	case r.IsFenced:
+		return ErrFenced("topic "+name+" is read-only", r.Mirror)
+	case r.IsKept:
+		return errcode.New(errcode.TopicMirrored, fmt.Sprintf("topic %s was deleted, and mirror %s keeps a read-only copy", name, r.Mirror),
+			"create the topic again in the primary cluster, or delete the copy with trunkline topic rm")
 	}
-	return ErrMirrored(name, t.Mirror)
+	hint := "use the cluster that is the source of the mirror"
+	if r.IsMigrating {
+		hint = "use the source, or stop its clients and run trunkline mirror promote " + r.Mirror
+	}
+	return errcode.New(errcode.TopicMirrored, fmt.Sprintf("topic %s is read-only, because mirror %s copies it", name, r.Mirror), hint)
 }
 
 // ErrFenced returns the refusal of a change in a cluster that a switchover has fenced.
@@ -56,10 +77,4 @@ func ErrFenced(refusal, mirror string) *errcode.Error {
 func ErrFollows(subject, mirror string) *errcode.Error {
 	return errcode.New(errcode.TopicMirrored, fmt.Sprintf("%s is read-only, because mirror %s copies it", subject, mirror),
 		"use the primary cluster, or choose another name")
-}
-
-// ErrMirrored returns the refusal of a change to a mirror's copy.
-func ErrMirrored(topic, mirror string) *errcode.Error {
-	return errcode.New(errcode.TopicMirrored, fmt.Sprintf("topic %s is read-only, because mirror %s copies it", topic, mirror),
-		"use the source, or run trunkline mirror promote "+mirror+"; between two Trunkline clusters, use mirror switchover instead")
 }

@@ -57,11 +57,8 @@ type Topic struct {
 	Restoring bool
 	// Stream is not stored with the settings. The broker derives it from the configuration of the stream.
 	Stream Stream
-	// Mirror names the mirror whose read-only copy the topic is. The broker derives it too.
-	Mirror string
-	// IsFenced is set if the topic is no copy, and has Mirror only because a switchover has fenced the cluster. Open
-	// transactions may still write to it.
-	IsFenced bool
+	// The broker derives ReadOnly too.
+	ReadOnly
 }
 
 // restoringKey stores Topic.Restoring. Earlier versions refuse the key, so they do not serve such a topic either.

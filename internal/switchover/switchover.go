@@ -97,6 +97,7 @@ var (
 	ErrSuperseded = errors.New("both clusters have been primaries, and the other cluster was promoted last")
 	ErrNoPrimary  = errors.New("both clusters are standbys")
 	ErrTooLate    = errors.New("the standby has been promoted")
+	ErrNoAttempt  = errors.New("this cluster is the primary, and the other cluster is its standby, so there is nothing to abandon")
 )
 
 // Next returns the move that brings a target closer to being the only primary. The two states need not be from the same
@@ -148,6 +149,8 @@ func NextToAbandon(target, other State) (Move, error) {
 	switch {
 	case target.Role == Fenced:
 		return Move{}, ErrOpposite
+	case target.Role == Primary && other.Role == Standby:
+		return Move{}, ErrNoAttempt
 	case !target.Role.Follows():
 		return Move{}, ErrTooLate
 	case other.Role != Fenced:

@@ -1,6 +1,8 @@
 package answer
 
 import (
+	"slices"
+
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -65,9 +67,16 @@ type Standby struct {
 	// A switchover waits for Pending. Obstacles need an operator.
 	Pending   []string `json:"pending,omitempty"`
 	Obstacles []string `json:"obstacles,omitempty"`
+	// Forcible repeats the entries of Pending and Obstacles that a forced switchover accepts.
+	Forcible []string `json:"forcible,omitempty"`
 	// Kept names the copies of topics that the source does not have. A switchover leaves them read-only.
 	Kept        []string     `json:"kept,omitempty"`
 	Differences []Difference `json:"differences,omitempty"`
+}
+
+// Unforcible returns the reasons that are not in Forcible.
+func (s *Standby) Unforcible(reasons []string) []string {
+	return slices.DeleteFunc(slices.Clone(reasons), func(reason string) bool { return slices.Contains(s.Forcible, reason) })
 }
 
 // Difference describes a topic of a former primary that does not continue at the new primary.
@@ -98,6 +107,8 @@ type MirrorTopic struct {
 	Lag        int64  `json:"lag"`             // -1: unknown
 	Lost       int64  `json:"lost,omitempty"`  // offsets that the source deleted before they were copied
 	Grown      int64  `json:"grown,omitempty"` // offsets that the source has, and that a promoted copy lacks
+	// IsKept is set for the stopped copy of a topic that the primary no longer has. It is promoted only by its name.
+	IsKept bool `json:"kept,omitempty"`
 	// Pending is what a promotion would wait for; empty: nothing.
 	Pending string `json:"pending,omitempty"`
 	// Warnings need an operator, whereas Notes only describe how the copy differs from the source.

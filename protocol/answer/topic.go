@@ -26,6 +26,7 @@ type Topic struct {
 	Live       bool           `json:"live,omitempty"`    // by subjects.live, which came later than the topic
 	Ignored    []string       `json:"ignored,omitempty"` // Kafka's configurations that lack their effect, as name=value
 	Mirror     string         `json:"mirror,omitempty"`  // set while the topic is the read-only copy of this mirror
+	IsKept     bool           `json:"kept,omitempty"`    // the source of the copy was deleted
 }
 
 // Partition describes a partition of a topic.

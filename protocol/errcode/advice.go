@@ -162,7 +162,7 @@ var advice = map[Code]Advice{
 	UnknownMirror: {"No running broker has a mirror of this name in its configuration, and no topic belongs to such a mirror.",
 		"trunkline mirror ls lists the mirrors. Add the mirror to the configuration option mirrors, and send SIGHUP to the server."},
 	TopicMirrored: {"A mirror copies this topic, group or user, so only its source can change it. Or a switchover has fenced this cluster.",
-		"Use the source or the new primary; trunkline mirror info shows the roles. trunkline mirror promote makes a copy writable. " +
+		"Use the source or the new primary; trunkline mirror info shows the roles. A migration ends with trunkline mirror promote. " +
 			"If a switchover was interrupted, repeat trunkline mirror switchover, or add --abandon."},
 	SchemaUnavailable: {"The schema registry does not respond, or refuses the server's login. Clients can still publish and read raw records.",
 		"Run trunkline doctor, and check the registry and the configuration options in schemas."},

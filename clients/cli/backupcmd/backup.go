@@ -91,6 +91,9 @@ func (b *backingUp) attempt(ctx context.Context) (*run, error) {
 	for _, name := range all.Restoring {
 		b.note("topic %s is left out, because its restore is incomplete", name)
 	}
+	for _, name := range all.Kept {
+		b.note("topic %s is left out, because it is the inactive copy of a deleted topic", name)
+	}
 	for _, t := range all.Topics {
 		if !plainName.MatchString(t.ID) {
 			return nil, fmt.Errorf("the server gives topic %s the id %q", t.Name, t.ID)

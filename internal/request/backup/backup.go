@@ -26,6 +26,7 @@ type List struct {
 type Topics struct {
 	Topics    []Topic  `json:"topics"`
 	Restoring []string `json:"restoring,omitempty"` // topics that are left out, because their restore is incomplete
+	Kept      []string `json:"kept,omitempty"`      // a standby's copies of deleted topics, which are left out too
 }
 
 // Topic is a topic without its records.

@@ -35,8 +35,26 @@ type Changes struct {
 	Groups      []ChangedGroup `json:"groups,omitempty"`
 	GoneGroups  []string       `json:"gone_groups,omitempty"`  // names
 	GroupsError string         `json:"groups_error,omitempty"` // why some groups may be missing or outdated
+	Risks       []Risk         `json:"risks,omitempty"`        // every result with groups has all risks
 	// Users has all users if any has changed, and is otherwise null.
 	Users []json.RawMessage `json:"users"`
+}
+
+// Risk is something that would cause an outage or a loss in a switchover.
+type Risk struct {
+	What string `json:"what"`
+	// IsTransaction is set if a fence would wait for it.
+	IsTransaction bool `json:"transaction,omitempty"`
+	// MayEnd is set while waiting is likely to remove it.
+	MayEnd bool `json:"may_end,omitempty"`
+}
+
+// Following describes how well a standby follows its source.
+type Following struct {
+	Source     string `json:"source"`                // cluster id
+	NeedsAdmin bool   `json:"needs_admin,omitempty"` // something is not copied until an administrator acts
+	// Lags has the topics that are not synced, each with its lag or -1. It needs PartLogs.
+	Lags map[string]int64 `json:"lags,omitempty"`
 }
 
 // Cluster describes the cluster that answers.
@@ -50,6 +68,10 @@ type Cluster struct {
 	HasTopics   bool  `json:"has_topics,omitempty"`
 	HasUsers    bool  `json:"has_users,omitempty"`
 	NowMilli    int64 `json:"now"`
+	// TracksTopics is set if all brokers record the deletions of topics.
+	TracksTopics bool `json:"tracks_topics,omitempty"`
+	// Following has an entry for each source of which the cluster is a standby.
+	Following []Following `json:"following,omitempty"`
 }
 
 // ChangedTopic is a topic whose logs are described separately.
@@ -66,6 +88,7 @@ type Copy struct {
 	Mirror     string `json:"mirror"`
 	Cluster    string `json:"cluster,omitempty"` // the source's id, if the mirror has the option trunkline
 	IsReadOnly bool   `json:"read_only,omitempty"`
+	IsKept     bool   `json:"kept,omitempty"` // its source was deleted
 	// Handover is set after the promotion of a copy that has continued its source until then.
 	Handover *Handover `json:"handover,omitempty"`
 }
@@ -73,7 +96,8 @@ type Copy struct {
 // Handover is the last moment at which a promoted copy certainly had the same records as its source. Its slices are by
 // partition.
 type Handover struct {
-	Source       string          `json:"source"` // the id of the source topic
+	Source       string          `json:"source"`           // the id of the source topic
+	Starts       []record.Offset `json:"starts,omitempty"` // versions before 0.7.0 leave them out
 	Ends         []record.Offset `json:"ends"`
 	Epochs       []int32         `json:"epochs"` // see Log.Epoch
 	SourceEpochs []int32         `json:"source_epochs"`
@@ -99,7 +123,7 @@ type ChangedGroup struct {
 }
 
 // Deletion is the result of BACKUP DELETED. If it has neither Exists nor IsRecorded, the cluster knows nothing of the
-// group or user.
+// topic, group or user.
 type Deletion struct {
 	Exists     bool `json:"exists,omitempty"`
 	IsRecorded bool `json:"recorded,omitempty"`
@@ -111,4 +135,5 @@ type Deletion struct {
 const (
 	DeletedGroup = "group"
 	DeletedUser  = "user"
+	DeletedTopic = "topic"
 )

@@ -112,7 +112,7 @@ func (s *exportSession) prepareTopics(ctx context.Context) (err error) {
 		return err
 	}
 	for _, t := range m.Topics {
-		if t.Error != "" || !address.Match(s.out.Topic, t.Name) {
+		if t.Error != "" || t.IsKept || !address.Match(s.out.Topic, t.Name) {
 			continue
 		}
 		_, err = s.ensureState(ctx, t.Name, earlierEnds[t.Name])

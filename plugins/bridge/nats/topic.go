@@ -40,7 +40,7 @@ func openTopic(ctx context.Context, c *trunkline.Client, name string, config tru
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
 	m, err := c.Metadata(ctx, name)
-	if err == nil && m.Topics[0].Error == errcode.UnknownTopic {
+	if err == nil && (m.Topics[0].Error == errcode.UnknownTopic || m.Topics[0].IsKept) {
 		err = c.CreateTopic(ctx, name, config)
 		if errors.Is(err, trunkline.ErrInvalid) || errors.Is(err, errcode.Of(errcode.NameCollision)) {
 			return nil, permanentError{err}

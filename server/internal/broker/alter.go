@@ -191,6 +191,7 @@ func (b *Broker) nextSettings(ctx context.Context, store metadata.Store, t *Topi
 		return set, err
 	}
 	set.Stream = setting.ParseStream(a.nextStream(t)) // a.Settings may have replaced all settings
+	set.ReadOnly = t.Set.ReadOnly
 	d, err := b.plugins.describeStore(ctx, t.Meta.Store())
 	if err != nil {
 		return set, err

@@ -55,6 +55,8 @@ func (bk *Backups) Topics(ctx context.Context, r request.Backup) (all backup.Top
 			return all, errUnserved(meta.Name)
 		case t.Set.Restoring:
 			all.Restoring = append(all.Restoring, meta.Name)
+		case t.Set.IsKept: // a restore would activate it
+			all.Kept = append(all.Kept, meta.Name)
 		default:
 			topics = append(topics, t)
 			d := bk.describe(ctx, t)

@@ -92,6 +92,11 @@ func (b *Broker) CreateTopic(ctx context.Context, name string, n NewTopic) (*Top
 	if fault := b.DropIfDeleted(ctx, name); fault != nil {
 		return nil, fault
 	}
+	if kept := b.topics.keptWithName(name); b.Mirrors().YieldsName(kept) {
+		if err := b.Mirrors().renameKept(ctx, kept, clientRenameTime); err != nil {
+			return nil, err
+		}
+	}
 	var t *Topic
 	create := func(ctx context.Context) (err error) {
 		t, err = b.createLocked(ctx, name, n)
@@ -167,7 +172,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	if err := b.topics.checkNew(name, &n); err != nil {
 		return nil, err
 	}
-	if fault := b.links.checkCreation(name); fault != nil && n.details == nil {
+	if fault := b.links.checkCreation(name); fault != nil && n.mirror.Cluster == "" {
 		return nil, fault
 	}
 	store, err := b.Metadata(ctx)
@@ -343,6 +348,7 @@ func (tt *Table) checkNew(name string, n *NewTopic) error {
 		return createFailed(name, fmt.Errorf("%w with %s", catalog.ErrCollision, GroupsTopic))
 	}
 	n.Set.Stream = setting.ParseStream(n.Stream)
+	n.Set.ReadOnly = n.mirror.ReadOnly()
 	return tt.checkSubjects(name, n.Set)
 }
 

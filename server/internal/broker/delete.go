@@ -44,10 +44,15 @@ func (b *Broker) DeleteTopic(ctx context.Context, name, id string) error {
 
 // detach deletes a topic if it is still attached, so its history stays.
 func (b *Broker) detach(ctx context.Context, t *Topic) error {
+	return b.deleteIf(ctx, t, (*Topic).IsAttached)
+}
+
+// deleteIf deletes a topic if its newest version meets a condition.
+func (b *Broker) deleteIf(ctx context.Context, t *Topic, condition func(*Topic) bool) error {
 	defer b.peers.awaitApplied(ctx, t.Meta.Name)
 	return b.changes.run(ctx, func(ctx context.Context) error {
 		now := b.topics.lookupSame(t)([]byte(t.Meta.Name))
-		if now == nil || !now.IsAttached() {
+		if now == nil || !condition(now) {
 			return errOvertaken
 		}
 		return b.deleteLocked(ctx, now)
@@ -80,7 +85,8 @@ func (b *Broker) deleteLocked(ctx context.Context, t *Topic) error {
 		if err != nil {
 			return err
 		}
-		if t.IsAttached() && !fresh.Tier.Attached { // the request was not meant to delete the history
+		isTakenOver := t.IsAttached() && !fresh.Tier.Attached
+		if isTakenOver || t.Set.IsKept && !fresh.Mirror.IsKept() { // the request was not meant to delete records that are in use
 			return errOvertaken
 		}
 		if grave, err = catalog.Delete(ctx, store, fresh); err == nil {

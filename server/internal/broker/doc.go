@@ -73,6 +73,11 @@
 //     token of its owner; not while a recovery is unconfirmed
 //   - the logs of an unfinished creation or growth (create.go, provision.go, grow.go): the topic's state in the
 //     metadata, in which they never took a record
+//   - the start and the removed messages of a copy (mirror/log.go, mirror/trunklinelogs.go): the mirror in the topic's
+//     metadata, and the start and removals of a source log that continues the copy
+//   - the same in a former primary (mirror/trunklinehandover.go): a handover whose starts show that the new primary had
+//     those records, and has deleted them itself
+//   - a kept copy whose name is needed (kept.go): its stored mark, and a complete copy under another name
 //   - a copied group or user (mirror/trunklinestate.go): the source's record of its deletion
 //   - a log of __groups (trunkline group restore): the operator's command
 //

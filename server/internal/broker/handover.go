@@ -25,14 +25,15 @@ func ErrNotFollowing(mirror string) *errcode.Error {
 
 var errCopyChanged = errors.New("the copy has changed since the last check of the source")
 
-// handover has the ends and the epochs of a copy, by partition.
+// handover has the bounds and the epochs of a copy, by partition.
 type handover struct {
-	ends   []record.Offset
-	epochs []int32
+	starts, ends []record.Offset
+	epochs       []int32
 }
 
 func readHandover(ctx context.Context, t *Topic) (handover, error) {
-	at := handover{make([]record.Offset, t.Meta.Partitions), make([]int32, t.Meta.Partitions)}
+	n := t.Meta.Partitions
+	at := handover{starts: make([]record.Offset, n), ends: make([]record.Offset, n), epochs: make([]int32, n)}
 	var reads errgroup.Group
 	reads.SetLimit(refreshAtOnce)
 	for id := range partition.ID(t.Meta.Partitions) {
@@ -46,6 +47,7 @@ func readHandover(ctx context.Context, t *Topic) (handover, error) {
 			}
 			at.epochs[id] = int32(t.lossEpoch(p))
 			at.ends[id] = p.HighWatermark()
+			at.starts[id] = min(p.Log().LogStart(), at.ends[id])
 			return nil
 		})
 	}
@@ -69,6 +71,7 @@ func (ms Mirrors) storeHandover(ctx context.Context, t *Topic, at handover, isFo
 		m.Mirror.Forced = isForced
 		if m.Mirror.Cluster != "" {
 			m.Mirror.OwnEpochs = at.epochs
+			m.Mirror.OwnStarts = at.starts
 			m.Mirror.SyncedMilli = time.Now().UnixMilli()
 		}
 	}})
@@ -82,7 +85,7 @@ func (ms Mirrors) eachCopy(mirror string, do func(t *Topic) error) error {
 	var tasks errgroup.Group
 	tasks.SetLimit(handoversAtOnce)
 	for _, t := range ms.restores.topics.All() {
-		if state := &t.Meta.Mirror; state.Mirror != mirror || !state.IsReadOnly() || state.Stopped != "" {
+		if state := &t.Meta.Mirror; state.Mirror != mirror || !state.IsReadOnly() || state.Stopped != "" || state.IsKept() {
 			continue
 		}
 		tasks.Go(func() error {
@@ -95,15 +98,12 @@ func (ms Mirrors) eachCopy(mirror string, do func(t *Topic) error) error {
 	return tasks.Wait()
 }
 
-// keptCopy is State.Stopped for the copy of a deleted topic after a switchover.
-const keptCopy = "the topic was deleted before a switchover; the copy is kept until you delete it with trunkline topic rm"
-
 // PrepareHandover checks that the copies of a mirror end where their sources do. It stops the copies in kept for good, so
 // that PromoteAll leaves them out.
 func (ms Mirrors) PrepareHandover(ctx context.Context, mirror string, sourceEnds map[string][]record.Offset, kept []string) error {
 	return ms.eachCopy(mirror, func(t *Topic) error {
 		if slices.Contains(kept, t.Meta.Name) {
-			return ms.alter(ctx, t, Alteration{isIndependent: true, state: func(m *catalog.Topic) { m.Mirror.Stopped = keptCopy }})
+			return ms.alter(ctx, t, Alteration{isIndependent: true, state: func(m *catalog.Topic) { m.Mirror.Stopped = mirroring.KeptAtSwitchover }})
 		}
 		at, err := readHandover(ctx, t)
 		if err == nil && !slices.Equal(at.ends, sourceEnds[t.Meta.Name]) {

@@ -22,11 +22,13 @@ import (
 // Mirrors keeps the copies of mirrors. Their records arrive through Restores.Write.
 type Mirrors struct {
 	restores *Restores
+	backups  *Backups
 	links    *Links
+	deleteIf func(ctx context.Context, t *Topic, condition func(*Topic) bool) error
 }
 
 // Mirrors returns the part that keeps the copies of mirrors.
-func (b *Broker) Mirrors() Mirrors { return Mirrors{b.Restores(), b.links} }
+func (b *Broker) Mirrors() Mirrors { return Mirrors{b.Restores(), b.Backups(), b.links, b.deleteIf} }
 
 func errNotMirrored(name string) *errcode.Error {
 	return errcode.New(errcode.StorageUnavailable,
@@ -76,6 +78,7 @@ func (ms Mirrors) Copies(ctx context.Context, name string) ([]mirroring.Copy, er
 
 func (ms Mirrors) describe(ctx context.Context, t *Topic) (c mirroring.Copy, err error) {
 	c = mirroring.Copy{Name: t.Meta.Name, ID: t.Meta.ID, Partitions: t.Meta.Partitions, Exact: t.Set.Stream.Exact, State: t.Meta.Mirror}
+	c.IsTiered = t.Set.Tier.IsOn
 	c.WriteBytes, c.WriteOffsets, err = ms.restores.writeLimits(ctx, t)
 	return c, err
 }
@@ -88,6 +91,11 @@ func (ms Mirrors) Put(ctx context.Context, r *mirroring.Topic, set setting.Topic
 	}
 	if r.State.Cluster != "" && !ms.links.Follows(r.State.Mirror) {
 		return mirroring.Copy{}, ErrNotFollowing(r.State.Mirror)
+	}
+	if r.State.IsDeleted {
+		if fault := ms.restores.levels.Prepare(Level10, keptFeature); fault != nil {
+			return mirroring.Copy{}, fault
+		}
 	}
 	put := ms.change
 	switch {
@@ -107,6 +115,11 @@ func (ms Mirrors) create(ctx context.Context, r *mirroring.Topic, set setting.To
 	rs := ms.restores
 	if fault := rs.levels.Prepare(Level8, "a mirror"); fault != nil {
 		return nil, fault
+	}
+	if kept := rs.topics.keptWithName(r.Name); kept != nil {
+		if err := ms.renameKept(ctx, kept, mirrorRenameTime); err != nil {
+			return nil, err
+		}
 	}
 	given := append(setting.MirroredKeys(), "segment.bytes")
 	if set.SegmentTime != setting.Defaults().SegmentTime { // otherwise a tiered copy gets its shorter default
@@ -199,6 +212,7 @@ func (ms Mirrors) Tail(ctx context.Context, at backup.Place) (mirroring.Tail, *e
 	}
 	tail := mirroring.Tail{End: p.HighWatermark(), Last: -1}
 	start := p.Log().LogStart()
+	tail.Start = min(start, tail.End)
 	if start >= tail.End {
 		return tail, nil
 	}
@@ -267,5 +281,24 @@ func (ms Mirrors) Promote(ctx context.Context, t *Topic, sourceEnds []record.Off
 	if sourceEnds != nil && !slices.Equal(at.ends, sourceEnds) {
 		return nil, errCopyChanged
 	}
+	if err := ms.yieldSubjects(ctx, t); err != nil {
+		return nil, err
+	}
 	return at.ends, ms.storeHandover(ctx, t, at, sourceEnds == nil)
+}
+
+// yieldSubjects lets a copy record only its own name if another topic has taken one of its subjects. Among copies that follow
+// their sources, the copy that is promoted first keeps the subjects.
+func (ms Mirrors) yieldSubjects(ctx context.Context, t *Topic) error {
+	set := t.Set
+	if set.IsKept || t.Meta.Mirror.Stopped != "" {
+		set.ReadOnly = setting.ReadOnly{}
+	}
+	if set.Subjects == "" || ms.restores.topics.checkSubjects(t.Meta.Name, set) == nil {
+		return nil
+	}
+	return ms.alter(ctx, t, Alteration{Settings: func(now *setting.Topic) *errcode.Error {
+		now.Subjects = t.Meta.Name
+		return nil
+	}})
 }

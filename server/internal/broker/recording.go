@@ -28,6 +28,9 @@ func (recorder) Deliver(*live.Message) bool { return false }
 
 // setLocked replaces the patterns of a topic.
 func (r *recordings) setLocked(topic string, set setting.Topic) {
+	if set.IsKept {
+		set.Subjects = ""
+	}
 	before := r.byTopic[topic]
 	if before.subjects == set.Subjects {
 		return
@@ -65,7 +68,8 @@ func (tt *Table) recorder(subject []byte) (t *Topic, pattern string) {
 	tt.mu.RLock()
 	defer tt.mu.RUnlock()
 	tt.recordings.router.Visit(subject, func(s live.Subscriber) {
-		if r := s.(recorder); address.Records(r.pattern, subject) {
+		isOpen := t == nil || t.Set.Mirror != "" // the subjects of a copy may overlap with those of a promoted copy
+		if r := s.(recorder); isOpen && address.Records(r.pattern, subject) {
 			t = tt.byName[r.topic]
 			pattern = r.pattern
 		}
@@ -82,21 +86,27 @@ func (tt *Table) Recorders(pattern string) []*Topic {
 }
 
 // Records reports whether the topic records subjects that match a pattern.
-func (t *Topic) Records(pattern string) bool { return address.RecordsSome(t.Set.Patterns(), pattern) }
+func (t *Topic) Records(pattern string) bool {
+	return !t.Set.IsKept && address.RecordsSome(t.Set.Patterns(), pattern)
+}
 
 // IsRecording reports whether the topic records subjects. Otherwise its name is the only subject that it stores.
 func (t *Topic) IsRecording() bool { return t.Set.IsRecording() }
 
-// checkSubjects returns an error if a topic cannot record its subjects, or if another topic records its name.
+// checkSubjects returns an error if a topic cannot record its subjects, or if another topic records its name. The copies
+// of one mirror may overlap, because they get the changes of their sources in any order.
 func (tt *Table) checkSubjects(name string, set setting.Topic) error {
+	mayOverlap := func(t *Topic) bool {
+		return set.IsKept || t.Set.IsKept || set.Mirror != "" && set.Mirror == t.Set.Mirror
+	}
 	if !set.IsRecording() {
-		if t, pattern := tt.recorder([]byte(name)); t != nil && !isInternal(name) {
+		if t, pattern := tt.recorder([]byte(name)); t != nil && !isInternal(name) && !mayOverlap(t) {
 			return setting.NameRecorded(name, t.Meta.Name, pattern)
 		}
 		return nil
 	}
 	for _, t := range tt.overlapping(set.Patterns()...) {
-		if t.Meta.Name == name {
+		if t.Meta.Name == name || mayOverlap(t) {
 			continue
 		}
 		if err := set.CheckSubjects(t.Meta.Name, &t.Set); err != nil {

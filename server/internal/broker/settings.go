@@ -68,7 +68,7 @@ func partitionSettings(t *Topic) commitlog.Settings {
 	s := &t.Set
 	return commitlog.Settings{
 		MessageBytes: t.MessageBytes(), AppendTime: s.AppendTime, KeyRequired: s.IsCompacted(), RecordsSubjects: t.IsRecording(),
-		Imports: t.Meta.Bridging.Imports(), Transactions: t.UsesTransactions(), IsRestoring: s.Restoring, Mirror: s.Mirror, IsFenced: s.IsFenced,
+		Imports: t.Meta.Bridging.Imports(), Transactions: t.UsesTransactions(), IsRestoring: s.Restoring, ReadOnly: s.ReadOnly,
 		SegmentBytes: logSettings(t).Bounded().SegmentBytes, DuplicateWindow: s.DuplicateWindow,
 		Limits: limits.RulesOf(s, t.Meta.Partitions), HasStoredRemovals: s.Stream.Exact == setting.Exact, TTLsFrom: t.Meta.TTLsFrom,
 		IsForced: t.Meta.Mirror.IsReadOnly() && t.Meta.Mirror.Forced,
@@ -79,10 +79,7 @@ func partitionSettings(t *Topic) commitlog.Settings {
 // deriveSettings sets the fields that the metadata stores outside of the settings.
 func deriveSettings(set *setting.Topic, meta *catalog.Topic) {
 	set.Stream = setting.ParseStream(meta.Stream)
-	set.Mirror = ""
-	if meta.Mirror.IsReadOnly() {
-		set.Mirror = meta.Mirror.Mirror
-	}
+	set.ReadOnly = meta.Mirror.ReadOnly()
 }
 
 // compileTransform returns the subject transform of a stream, or nil.

@@ -57,7 +57,7 @@ func (tt *Table) put(t *Topic) {
 	tt.indexPatternsLocked(before, t)
 	tt.byID[t.Meta.ID] = t.state
 	tt.recordings.setLocked(name, t.Set)
-	if before == nil || before.Set.Restoring && !t.Set.Restoring { // for clients it is created now
+	if before == nil || before.Set.Restoring && !t.Set.Restoring || before.Set.IsKept != t.Set.IsKept { // it appears or vanishes for clients
 		tt.changeLog.createdOrDeleted.add(name)
 	} else {
 		tt.changeLog.altered.add(name)
@@ -152,8 +152,11 @@ func (tt *Table) LookupFolded(name string) *Topic {
 }
 
 // Matching returns the topics of All whose names match a pattern, ordered by name. It does not visit the others.
+// A kept copy matches only its own name.
 func (tt *Table) Matching(pattern string) []*Topic {
-	return slices.DeleteFunc(tt.overlapping(pattern), func(t *Topic) bool { return t.Set.Restoring || !address.Match(pattern, t.Meta.Name) })
+	return slices.DeleteFunc(tt.overlapping(pattern), func(t *Topic) bool {
+		return t.Set.Restoring || t.Set.IsKept && pattern != t.Meta.Name || !address.Match(pattern, t.Meta.Name)
+	})
 }
 
 // LookupStored is Lookup that also returns a topic that is being restored.

@@ -7,7 +7,7 @@
 // A name with @ has the key /users/_x<hexadecimal>. /tier/owner is the cluster's name in the bucket of tiered storage.
 // /tier/deletions/<tier id> is a history to delete there. /tier/takeovers/<tier id> keeps two topics from taking over one.
 // /tier/starts/<tier id>-<partition> is the start of a log whose manifest a full bucket has refused.
-// /standby/links has the roles of the cluster towards others. /deletions/<hash> records a deleted group or user.
+// /standby/links has the roles of the cluster towards others. /deletions/<hash> records a deleted topic, group or user.
 //
 // Only clusters have the others. /cluster/ has the cluster's id, level, secret and generation. /brokers/<id> is a
 // broker that has joined, and /live/<id> exists while it runs. /controller names the controller.
@@ -34,6 +34,7 @@ import (
 	"strconv"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -355,7 +356,7 @@ func remove(ctx context.Context, s metadata.Store, t Topic) (Tombstone, error) {
 	}
 	txn := metadata.Txn{
 		Guards:  []metadata.Guard{{Key: TopicsPrefix + t.Name, Version: t.Version}, unmoved},
-		Puts:    []metadata.Put{{Key: tombstonesPrefix + t.ID, Value: value}},
+		Puts:    []metadata.Put{{Key: tombstonesPrefix + t.ID, Value: value}, recordOfDeletion(backup.DeletedTopic, t.ID)},
 		Deletes: []string{TopicsPrefix + t.Name, namesPrefix + address.Fold(t.Name)},
 	}
 	var next Tier
@@ -366,7 +367,10 @@ func remove(ctx context.Context, s metadata.Store, t Topic) (Tombstone, error) {
 	if t.Plan.Version > floor {
 		txn.Puts = append(txn.Puts, metadata.Put{Key: floorKey, Value: strconv.AppendInt(nil, t.Plan.Version, 10)})
 	}
-	_, err = s.Commit(ctx, txn)
+	revision, err := s.Commit(ctx, txn)
+	if err == nil {
+		afterDeletion(ctx, s, revision)
+	}
 	if isConflict(err) && !lostFloor(err) {
 		return grave, ErrUnknown
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
-// The deletion of a group or user leaves a record, with its time in milliseconds. A standby deletes its copy only because of
-// such a record, since a restored or recovered store also lacks groups and users.
+// The deletion of a topic, group or user leaves a record, with its time in milliseconds. A standby needs the record, because
+// a restored or recovered store also lacks topics, groups and users.
 const (
 	deletionsPrefix = "/deletions/"
 	// forgottenKey has the time of the newest record that was dropped.
@@ -79,7 +79,7 @@ func dropDeletions(ctx context.Context, s metadata.Store, kept int) error {
 	return nil
 }
 
-// ReadDeletion reports whether a group or user still exists, or was deleted. The id of a user is its reference.
+// ReadDeletion reports whether a topic, group or user still exists, or was deleted. The id of a user is its reference.
 func ReadDeletion(ctx context.Context, s metadata.Store, kind, name, id string) (d backup.Deletion, _ error) {
 	present, err := presentID(ctx, s, kind, name)
 	d.Exists = present == id
@@ -95,10 +95,13 @@ func ReadDeletion(ctx context.Context, s metadata.Store, kind, name, id string) 
 	return d, err
 }
 
-// presentID returns the id of a group or the reference of a user, or "" if the name is free.
+// presentID returns the id of a topic or group, the reference of a user, or "" if the name is free.
 func presentID(ctx context.Context, s metadata.Store, kind, name string) (string, error) {
 	key := userKey(name)
-	if kind == backup.DeletedGroup {
+	switch kind {
+	case backup.DeletedTopic:
+		key = TopicsPrefix + name
+	case backup.DeletedGroup:
 		key = Group{Name: name}.key()
 	}
 	e, err := s.Get(ctx, key)
@@ -107,6 +110,9 @@ func presentID(ctx context.Context, s metadata.Store, kind, name string) (string
 		return "", nil
 	case err != nil:
 		return "", fmt.Errorf("read %s: %w", key, err)
+	case kind == backup.DeletedTopic:
+		t, err := decode(e)
+		return t.ID, err
 	case kind == backup.DeletedGroup:
 		g, err := decodeGroup(e)
 		return g.ID, err

@@ -3,12 +3,14 @@ package coordinator
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -33,6 +35,9 @@ func isCopiable(meta *catalog.Group) bool { return !meta.Volatile && !group.IsLo
 // checkFollowsLocked is checkFrozenLocked for the changes of an open transaction, which a fence admits.
 func (g *groupCore) checkFollowsLocked() *errcode.Error {
 	mirror := g.meta.Mirror
+	if t := g.copiedStreamLocked(); t != nil && t.Set.IsKept {
+		return t.Set.CheckWritable(t.Meta.Name)
+	}
 	if mirror == "" || !g.env.broker.Links().Follows(mirror) {
 		return g.checkLocalLocked()
 	}
@@ -40,6 +45,25 @@ func (g *groupCore) checkFollowsLocked() *errcode.Error {
 		return nil
 	}
 	return setting.ErrFollows("group "+g.meta.Name, mirror)
+}
+
+// copiedStreamLocked returns the stream of a consumer that a standby has copied, or nil.
+func (g *groupCore) copiedStreamLocked() *broker.Topic {
+	if g.meta.Mirror == "" || g.meta.Consumer == nil {
+		return nil
+	}
+	topic, _, _ := strings.Cut(g.meta.Name, ":")
+	return g.env.topics.lookup(topic)
+}
+
+// skipsKeptLocked reports whether a topic is the kept copy of a deleted topic, and the group must not read it. Only a group
+// that was created in this cluster reads such a copy, and only if a member names it.
+func (ts *topicSet) skipsKeptLocked(name string) bool {
+	if t := ts.group.env.topics.lookup(name); t == nil || !t.Set.IsKept {
+		return false
+	}
+	isNamed := slices.Contains(ts.patternsLocked(), name) || ts.group.state.KafkaReads(name)
+	return ts.group.meta.Mirror != "" || !isNamed
 }
 
 // checkLocalLocked refuses a standby's own group that reads the copy of a queue.
@@ -66,19 +90,19 @@ func (env *environment) checkLocalReader(topic string) *errcode.Error {
 		"read it without a group, or use the primary cluster")
 }
 
-// readsPromotedLocked reports whether the group's clients may have moved here with one of its topics.
+// readsPromotedLocked reports whether the group's clients may have moved here with one of its topics. The clients
+// of a topic that the primary has deleted stay there with their other topics.
 func (g *groupCore) readsPromotedLocked() bool {
-	isPromoted := func(name string) bool {
-		t := g.env.topics.lookup(name)
+	isPromoted := func(t *broker.Topic) bool {
 		return t != nil && t.Meta.Mirror.Mirror == g.meta.Mirror && t.Set.Mirror == ""
 	}
 	for at := range g.state.Partitions() {
-		if isPromoted(at.Topic) {
+		if t := g.env.topics.lookup(at.Topic); isPromoted(t) && !t.Meta.Mirror.LacksSource() {
 			return true
 		}
 	}
 	topic, _, isScoped := strings.Cut(g.meta.Name, ":")
-	return isScoped && isPromoted(topic)
+	return isScoped && isPromoted(g.env.topics.lookup(topic))
 }
 
 func (g *groupCore) isFrozenLocked() bool { return g.checkFrozenLocked() != nil }

@@ -81,7 +81,7 @@ func (ts *topicSet) readsLocked(name string) bool {
 	if name == ts.group.set.Records.DeadLetter { // a pattern must not select the group's own dead letters
 		return false
 	}
-	if ts.group.hasLostStreamLocked() {
+	if ts.group.hasLostStreamLocked() || ts.skipsKeptLocked(name) {
 		return false
 	}
 	for _, patterns := range ts.patterns {
@@ -144,7 +144,7 @@ func (ts *topicSet) updateAllLocked(now time.Time) []*broker.Topic {
 	for _, p := range slices.Concat(ts.patternsLocked(), ts.group.state.KafkaTopics()) {
 		if address.HasWildcard(p) {
 			wildcard = true
-		} else if t := ts.group.env.topics.lookup(p); t != nil && !named[p] && !ts.group.hasLostStreamLocked() {
+		} else if t := ts.group.env.topics.lookup(p); t != nil && !named[p] && !ts.group.hasLostStreamLocked() && !ts.skipsKeptLocked(p) {
 			named[p] = true
 			found = append(found, t)
 		}

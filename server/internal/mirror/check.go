@@ -189,6 +189,7 @@ func (t *SurveyedTopic) compareCopy(c *mirroring.Copy) {
 		t.fail(errOtherPromoted)
 	case isPromoted:
 		t.Notes = append(t.Notes, "its copy is promoted, so nothing more is copied")
+	case c.State.YieldsName() && t.source.isOther(c):
 	case c.State.Stopped != "":
 		t.fail(stopError(c.State.Stopped))
 	case t.source.isOther(c):

@@ -27,6 +27,8 @@ type copiedLog struct {
 
 	end        record.Offset // of the copy; valid once located is set
 	located    time.Time     // when the server last returned the end
+	ownStart   record.Offset // the start of the copy at that time
+	isTailDue  bool          // the start may have moved since
 	trimmed    record.Offset // the copy has no records below it
 	isVerified bool          // the source continues the copy in the leader epoch
 	epoch      int32
@@ -91,7 +93,7 @@ func (l *copiedLog) open(ctx context.Context, from source) {
 	if found.epoch != l.epoch || found.end < l.end {
 		l.isVerified = false
 	}
-	if !l.isVerified || begin.Sub(l.located) > tailPause {
+	if !l.isVerified || l.isTailDue || begin.Sub(l.located) > tailPause {
 		if err := l.locate(ctx, from); err != nil {
 			l.fail(err)
 			l.retryAt = time.Now().Add(retryShare * time.Since(begin))
@@ -109,6 +111,8 @@ func (l *copiedLog) readTail(ctx context.Context) (tail mirroring.Tail, _ error)
 		return tail, err
 	}
 	l.end = tail.End
+	l.ownStart = tail.Start
+	l.isTailDue = false
 	l.located = time.Now()
 	return tail, nil
 }

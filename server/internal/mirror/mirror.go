@@ -85,9 +85,10 @@ type runner struct {
 
 func (r *runner) round(ctx context.Context) error {
 	begin := time.Now()
-	if err := r.check(ctx, begin); err != nil {
+	if err := r.listTopics(ctx, begin); err != nil {
 		return err
 	}
+	r.check(ctx)
 	if _, err := r.send(ctx, r.report(), begin); err != nil {
 		return err
 	}
@@ -96,18 +97,14 @@ func (r *runner) round(ctx context.Context) error {
 	return backoff.Sleep(ctx, time.Until(until))
 }
 
-// check gives the copies everything of their sources but new records. The source is described after begin.
-func (r *runner) check(ctx context.Context, begin time.Time) error {
-	if err := r.listTopics(ctx, begin); err != nil {
-		return err
-	}
+// check gives the copies everything of their sources but new records. It follows listTopics.
+func (r *runner) check(ctx context.Context) {
 	each(r.topics, func(t *topic) { t.recognize(ctx) })
 	each(r.topics, func(t *topic) { t.prepare(ctx, r.config.Name) })
 	each(logsOf(r.activeTopics()), func(l *copiedLog) { l.open(ctx, r.source) })
 	each(r.activeTopics(), func(t *topic) { t.update(ctx) })
 	each(r.readyLogs(), func(l *copiedLog) { l.fail(l.followStart(ctx)) })
 	r.source.follow(ctx, r.activeTopics())
-	return nil
 }
 
 // send sends the report of a check, and returns whether a promotion waits for a confirmed check.
@@ -120,7 +117,7 @@ func (r *runner) send(ctx context.Context, report mirroring.Report, begin time.T
 	return isAwaited, nil
 }
 
-// listTopics pairs the source's topics with their copies.
+// listTopics pairs the source's topics with their copies. The source is described after begin.
 func (r *runner) listTopics(ctx context.Context, begin time.Time) error {
 	var copies []mirroring.Copy
 	if err := r.target.step(ctx, mirroring.StepList, r.config.Name, &copies); err != nil {

@@ -152,7 +152,7 @@ func (t *topic) describeLogs(d *answer.MirrorTopic) {
 	if isLagKnown {
 		d.Lag = lag
 	}
-	d.Error = cmp.Or(d.Error, t.groupsFailure)
+	d.Error = cmp.Or(d.Error, t.whyTooShort(), t.groupsFailure)
 	switch {
 	case d.Error != "":
 	case !slices.Equal(d.Ends, d.SourceEnds):

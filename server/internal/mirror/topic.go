@@ -51,9 +51,11 @@ type topic struct {
 	logged     string    // the last error in the log
 	deletions  deletions
 	overtaken  int64 // offsets that the source has lost while it was read, until the next check stores them
+	wasTiered  bool  // an earlier check has found the copy tiered
 
 	// These are the results of the present check.
 	err             error
+	isMissing       bool          // the source lacks the topic, and has no record of its deletion
 	pending         string        // why its groups are incomplete
 	lacksDeletions  bool          // the copy may have messages that the source has deleted
 	groupsFailure   string        // why committed offsets were not copied
@@ -72,16 +74,38 @@ func (t *topic) beginCheck(local mirroring.Copy, source *sourceTopic, begin time
 			l.isVerified = false
 		}
 	}
+	t.wasTiered = t.wasTiered || local.IsTiered
+	hasBecomeFinal := t.source != nil && source != nil && source.isFinal && !t.source.isFinal
+	for _, l := range t.logs {
+		l.isTailDue = l.isTailDue || hasBecomeFinal || t.wasTiered && !local.IsTiered // the end of tiering moves the start
+	}
 	t.local = local
 	t.source = source
 	t.checked = begin
 	t.err = nil
+	t.isMissing = false
 	t.pending = ""
 	t.lacksDeletions = false
 	t.groupsFailure = ""
 	t.groups = nil
 	t.warnings = nil
 	t.notes = nil
+}
+
+// whyTooShort describes the records at the start of the source that the copy lacks, or returns "". A log cannot grow at its
+// start, so only a new copy gets them.
+func (t *topic) whyTooShort() string {
+	if t.err != nil || t.isPromoted() {
+		return ""
+	}
+	for _, l := range t.logs {
+		first := max(l.source().start, l.source().firstLive)
+		if l.isVerified && first < min(l.ownStart, l.source().end) {
+			return fmt.Sprintf("partition %d of the copy starts at offset %d, but its source still has the records from offset %d on; "+
+				"delete the copy with trunkline topic rm, so that the mirror copies the topic anew", l.id, l.ownStart, first)
+		}
+	}
+	return ""
 }
 
 // ends returns nil if an end is unknown.
@@ -134,6 +158,10 @@ func (t *topic) prepare(ctx context.Context, mirror string) {
 		return
 	case t.local.State.Stopped != "":
 		t.err = stopError(t.local.State.Stopped)
+	case t.local.State.IsDeleted:
+		t.err = stopError(mirroring.Deleted)
+	case t.isMissing:
+		t.err = errMissing
 	case !t.isSelected:
 		t.err = stopError("the option topics of the mirror no longer selects it")
 	case t.source == nil:

@@ -213,9 +213,16 @@ func (s *trunklineSource) check(ctx context.Context, r *runner, begin time.Time)
 	if err := s.compareWithPrimary(ctx); err != nil {
 		return report, err
 	}
-	if err := r.check(ctx, begin); err != nil {
+	if err := r.listTopics(ctx, begin); err != nil {
 		return report, err
 	}
+	if err := s.followTopicDeletions(ctx, r.topics); err != nil {
+		return report, err
+	}
+	if s.whyStopped() != "" {
+		return s.reportPaused(ctx)
+	}
+	r.check(ctx)
 	if s.isFollowing() {
 		s.followState(ctx, r.topics)
 	}
@@ -232,4 +239,10 @@ func (s *trunklineSource) check(ctx context.Context, r *runner, begin time.Time)
 
 func (s *trunklineSource) visibility() visibility { return visibility{} }
 
-func (s *trunklineSource) omissions([]string, int64) []string { return nil }
+func (s *trunklineSource) omissions(_ []string, payloadMax int64) []string {
+	theirs := int64(s.conns.main.Info().MaxPayload)
+	if payloadMax <= 0 || payloadMax >= theirs {
+		return nil
+	}
+	return []string{fmt.Sprintf("limits.payload is %d at the source, but %d here, so larger publishes would fail after a promotion", theirs, payloadMax)}
+}

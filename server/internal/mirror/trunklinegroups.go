@@ -62,13 +62,13 @@ func scopeOf(name string, topics map[string]*topic) *topic {
 // isFollowed reports whether a topic, which may be nil, is a copy that follows its source in this check.
 func (t *topic) isFollowed() bool { return t != nil && t.err == nil && !t.isPromoted() }
 
-// isKept reports whether a topic, which may be nil, is a copy that has stopped.
+// isKept reports whether a topic, which may be nil, is a copy that has stopped, or was promoted after its source was deleted.
 func (t *topic) isKept() bool {
 	if t == nil {
 		return false
 	}
 	_, isStopped := errors.AsType[stopError](t.err)
-	return isStopped
+	return isStopped || t.local.State.LacksSource()
 }
 
 // vanishedGroups returns the local groups that the source does not have, and may have had. The consumers of a kept copy
@@ -221,7 +221,11 @@ func (s *trunklineSource) sendGroup(ctx context.Context, g *followedGroup, topic
 		return nil
 	}
 	isPromoted := func(name string) bool { return topics[name].isPromoted() }
-	if slices.ContainsFunc(g.topics, isPromoted) { // its clients may have moved here
+	isInPromoted := func(p backup.Position) bool { // also if the source has deleted the topic since
+		t := topics[p.Topic]
+		return t != nil && t.isPromoted() && !t.isKept()
+	}
+	if slices.ContainsFunc(g.topics, isPromoted) || slices.ContainsFunc(g.State.Positions, isInPromoted) { // its clients may have moved here
 		return s.sendOffsets(ctx, g, topics)
 	}
 	if local != nil && local.ID != g.ID {

@@ -100,6 +100,7 @@ func chooseHandover(c *comparison, ownID, sourceID string) (chosen backup.Handov
 	h := c.own.Copy.Handover
 	if h != nil && h.Source == sourceID && (chosen.Ends == nil || slices.Compare(h.Ends, chosen.Ends) > 0) {
 		chosen = *h
+		chosen.Starts = nil // they are those of this cluster
 		chosen.Epochs, chosen.SourceEpochs = h.SourceEpochs, h.Epochs
 	}
 	return chosen
@@ -171,6 +172,9 @@ func (c *comparison) compareLog(id partition.ID) answer.PartitionDifference {
 		d.Cause = fmt.Sprintf("this cluster has lost records below the handover at offset %d", end)
 	case sourceEnd < end:
 		d.Cause = fmt.Sprintf("the new primary has lost records below the handover at offset %d", end)
+	case int(id) < len(h.Starts) && firstLive(own) < h.Starts[id]: // a copy would be trimmed to that start
+		d.Cause = fmt.Sprintf("the new primary lacked the records below offset %d at its promotion", h.Starts[id])
+		d.From = own.Start
 	case deleted(own, end).Without(deleted(source, end)) != nil:
 		d.Cause = "this cluster has deleted records that the new primary still has"
 	case own.End > end && d.From == d.To:
@@ -185,6 +189,18 @@ func keptEnd(l *backup.ChangedLog, epoch int32) record.Offset {
 		return min(end, l.End)
 	}
 	return l.End
+}
+
+// firstLive returns the first offset of a log that is neither trimmed nor removed.
+func firstLive(l *backup.ChangedLog) record.Offset {
+	first := l.Start
+	for _, r := range l.Removed {
+		if r.From > first {
+			break
+		}
+		first = max(first, r.To)
+	}
+	return first
 }
 
 // deleted returns the offsets below an end whose records were trimmed or removed.

@@ -36,7 +36,7 @@ func (s *trunklineSource) isSuperseded() bool {
 }
 
 const resumeAdvice = "; nothing is copied or deleted, because the standby may have what the source has lost; " +
-	"promote it with trunkline mirror promote --force, or accept the source as it is with trunkline mirror resume"
+	"stop the source and run trunkline mirror promote --force, or accept the source as it is with trunkline mirror resume"
 
 // whyStopped returns the evidence that the source is not the cluster that the standby has followed, or "".
 func (s *trunklineSource) whyStopped() string {
@@ -186,6 +186,7 @@ func (s *trunklineSource) completeReport(report *mirroring.Report, topics []*top
 		report.Warnings = append(report.Warnings, "the former primary runs, and both clusters accept writes; "+
 			"make it the standby with trunkline mirror switchover "+s.config.Name+", for which it needs an entry for this cluster")
 	}
+	s.describeFollowing(report)
 	if !s.link.Role.Follows() {
 		if s.lacksUsers() {
 			d.Obstacles = append(d.Obstacles, errNoUsers.Error())
@@ -193,6 +194,7 @@ func (s *trunklineSource) completeReport(report *mirroring.Report, topics []*top
 		return
 	}
 	s.state.describe(report)
+	s.describeRisks(d)
 	if s.source.FencePending != "" {
 		d.Pending = append(d.Pending, s.source.FencePending)
 	}
@@ -201,6 +203,10 @@ func (s *trunklineSource) completeReport(report *mirroring.Report, topics []*top
 	}
 	byName, own := s.source.byName(), s.own.byName()
 	for i, t := range topics {
+		if t.source != nil {
+			report.Reserved = append(report.Reserved, t.local.Name)
+			report.Reserved = append(report.Reserved, t.source.settings.Patterns()...)
+		}
 		if local := own[t.local.Name]; s.link.Role == switchover.Rejoining && local != nil && local.isFenced() {
 			continue // it is about to become a copy
 		}
@@ -224,6 +230,8 @@ func classify(t *topic, from *viewedTopic, d *answer.MirrorTopic, into *answer.S
 		obstacle = "its copy is promoted, and the source still has it; delete one of them"
 	case d.State == answer.MirrorStopped || d.State == answer.MirrorRefused:
 		obstacle = d.Error
+	case t.whyTooShort() != "":
+		obstacle = t.whyTooShort()
 	case from.Copy.IsReadOnly:
 		obstacle = fmt.Sprintf("mirror %s still copies it at the source; promote or delete it there", from.Copy.Mirror)
 	}

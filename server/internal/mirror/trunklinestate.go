@@ -11,7 +11,6 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/access"
-	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
@@ -26,8 +25,9 @@ type followedState struct {
 	unknown map[string]bool
 
 	isConfirmed                  bool // the attempt had the confirmed state of the source
-	isMissing                    bool // the source lacks a copied group or user, and has no record of its deletion
+	isMissing                    bool // the source lacks a copied topic, group or user, and has no record of its deletion
 	pending, obstacles, warnings []string
+	namesakes                    []string // the source's users whose names belong to local users
 }
 
 // seenEvery is how often switchover.Link.SeenMilli is stored.
@@ -41,6 +41,7 @@ func (s *trunklineSource) followState(ctx context.Context, topics []*topic) {
 	}
 	if begin := time.Now(); s.source.IsConfirmed || !begin.Before(s.state.dueAt) {
 		s.state = followedState{sent: s.state.sent, unknown: s.state.unknown, isConfirmed: s.source.IsConfirmed}
+		s.state.isMissing = slices.ContainsFunc(topics, func(t *topic) bool { return t.isMissing })
 		s.copyState(ctx, byName)
 		s.state.dueAt = time.Now().Add(min(copyShare*time.Since(begin), copyTimeMax))
 	} else {
@@ -135,8 +136,7 @@ func (s *trunklineSource) askAboutDeletions(ctx context.Context, all []*vanished
 	var failure error
 	var evidence string
 	each(all, func(v *vanished) {
-		var d backup.Deletion
-		err := command(s.conns.command).ask(ctx, fmt.Sprintf("BACKUP DELETED %s %s %s", v.kind, v.name, v.id), &d)
+		d, err := s.askAboutDeletion(ctx, v.kind, v.name, v.id)
 		mu.Lock()
 		defer mu.Unlock()
 		v.isDeleted = d.IsRecorded

@@ -72,10 +72,10 @@ func (s *trunklineSource) describe(ctx context.Context) (map[string]*sourceTopic
 	return all, nil
 }
 
-// isLeftOut is also true for the copies that the source has made of this cluster's topics.
+// isLeftOut is also true for the source's kept copies, and for the copies that it has made of this cluster's topics.
 func (s *trunklineSource) isLeftOut(t *viewedTopic) bool {
 	isOwn := t.Copy.IsReadOnly && t.Copy.Cluster != "" && t.Copy.Cluster == s.own.Cluster.ID
-	return t.Attached || isOwn || !s.config.Topics.Selects(t.Name)
+	return t.Attached || t.Copy.IsKept || isOwn || !s.config.Topics.Selects(t.Name)
 }
 
 func (s *trunklineSource) describeTopic(t *viewedTopic) *sourceTopic {
@@ -100,7 +100,7 @@ func (s *trunklineSource) describeTopic(t *viewedTopic) *sourceTopic {
 	d.settings.Follow(set)
 	for id := range partition.ID(t.Plan.Partitions) {
 		l := t.log(id)
-		found := sourceLog{start: l.Start, end: l.Stable, withheld: l.End - l.Stable, epoch: int32(l.Epoch)}
+		found := sourceLog{start: l.Start, firstLive: firstLive(l), end: l.Stable, withheld: l.End - l.Stable, epoch: int32(l.Epoch)}
 		if l.Error != "" {
 			found.err = errors.New(l.Error)
 		}
@@ -137,6 +137,7 @@ func (from *trunklineTopic) configure(ctx context.Context, t *topic, change *mir
 	}
 	change.State.Cluster = from.source.source.Cluster.ID
 	change.State.Partitioner = from.Plan.By()
+	change.State.IsTracked = from.source.source.Cluster.TracksTopics
 	change.State.OddKeys = false
 	if t.local.ID != "" && len(from.described) < int(from.Plan.Partitions) && (exact != "" || from.Bridging.Imports() != nil) {
 		return nil // the copy keeps what it knows about the offline log

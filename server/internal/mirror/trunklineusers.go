@@ -91,6 +91,7 @@ func (s *trunklineSource) followUser(ctx context.Context, u *access.User, delete
 	case present.Reference() == change.User.Reference() || present.Reference() == deleted[u.Name]:
 		change.Replaces = present.Reference()
 	default:
+		s.state.namesakes = append(s.state.namesakes, u.Name)
 		s.state.warnings = append(s.state.warnings, sameNameWarning(u.Name))
 		return
 	}
@@ -123,7 +124,7 @@ func (s *trunklineSource) followWithoutNewLogins(ctx context.Context, present *a
 
 func sameNameWarning(user string) string {
 	return fmt.Sprintf("user %s is not copied, because a local user has that name; "+
-		"the local user keeps its login and rules, and gets none of the other one's groups, schedules or bridges", user)
+		"the schedules, sources, bridges and deliveries that the other user owns would stop after a promotion", user)
 }
 
 // changeUser reports whether the change is stored.

@@ -81,6 +81,7 @@ func (v *view) apply(c backup.Changes) error {
 	}
 	v.Changes = backup.Changes{
 		Number: c.Number, Cluster: c.Cluster, IsConfirmed: c.IsConfirmed, Fence: c.Fence, FencePending: c.FencePending, GroupsError: c.GroupsError,
+		Risks: c.Risks,
 	}
 	return nil
 }

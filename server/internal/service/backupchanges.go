@@ -28,8 +28,9 @@ const (
 
 // changeFeed answers BACKUP CHANGES on one connection, and remembers what it has sent.
 type changeFeed struct {
-	svc *Service
-	mu  iolock.Mutex // held during a request, so that the end of the connection waits for it
+	svc     *Service
+	mu      iolock.Mutex // held during a request, so that the end of the connection waits for it
+	isLocal bool         // the client is a mirror of this server
 	changeSession
 }
 
@@ -41,6 +42,8 @@ type changeSession struct {
 	groups *roster.GroupWatch  // the same
 	users  *access.Set
 
+	followingDue time.Time // when last.Cluster.Following is outdated
+
 	hasUsers bool           // users is set
 	last     backup.Changes // without its lists
 }
@@ -51,7 +54,7 @@ func (c *Client) changes(ctx context.Context, r request.BackupChanges) (backup.C
 		return backup.Changes{}, fault
 	}
 	if c.feed == nil {
-		c.feed = &changeFeed{svc: c.svc}
+		c.feed = &changeFeed{svc: c.svc, isLocal: c.User() == access.Local}
 		context.AfterFunc(ctx, c.feed.close)
 	}
 	f := c.feed
@@ -128,6 +131,7 @@ func (f *changeFeed) collectLocked(ctx context.Context, confirms, isFull bool) (
 		}
 	}
 	result.Cluster = f.svc.describeForStandby()
+	result.Cluster.Following = f.followingLocked(ctx)
 	term, isFinal := f.checkFence(ctx, &result)
 	confirms = confirms || term != 0 && !isFinal
 	if f.groups != nil {
@@ -145,6 +149,7 @@ func (f *changeFeed) collectLocked(ctx context.Context, confirms, isFull bool) (
 		result.Fence = term
 	}
 	summary := backup.Changes{Cluster: result.Cluster, Fence: result.Fence, FencePending: result.FencePending, GroupsError: result.GroupsError}
+	summary.Risks = result.Risks
 	summary.Cluster.NowMilli = 0
 	isNews = len(result.Topics)+len(result.GoneTopics)+len(result.Logs)+len(result.Groups)+len(result.GoneGroups) > 0 ||
 		result.Users != nil || !reflect.DeepEqual(summary, f.last)
@@ -218,6 +223,7 @@ func (s *Service) describeForStandby() backup.Cluster {
 		ID: s.ClusterID(), Generation: links.Generation, Brokers: s.Addresses(true), Links: links.Links,
 		IsUndecided: s.undecidedMirror(links.Links) != "", HasTopics: b.Topics().HasAny(),
 		HasUsers: !b.Users().Current().IsEmpty(), NowMilli: time.Now().UnixMilli(),
+		TracksTopics: b.Levels().Check(broker.Level10, "") == nil,
 	}
 }
 

@@ -115,7 +115,7 @@ func (s subscriber) SelectTopics(user string, names []string, regex string) ([]s
 		return nil, errcode.Wrap(errcode.BadArgs, ErrRegex, err.Error(), "use a short expression with the syntax of RE2")
 	}
 	for _, t := range topics.All() {
-		if name := t.Meta.Name; pattern.FindString(name) == name && c.May(Consume, Topic(name)) {
+		if name := t.Meta.Name; pattern.FindString(name) == name && !t.Set.IsKept && c.May(Consume, Topic(name)) {
 			names = append(names, name)
 		}
 	}

@@ -221,6 +221,11 @@ func describeCopy(t *broker.Topic, d answer.MirrorTopic, failure string) answer.
 			}
 			d.Grown += int64(max(end, 0))
 		}
+	case state.IsKept() && d.State == answer.MirrorWaiting: // the report describes its successor
+	case state.IsKept():
+		d.State = answer.MirrorStopped
+		d.Error = cmp.Or(state.Stopped, mirroring.Deleted)
+		d.IsKept = true
 	case state.Stopped != "":
 		d.State = answer.MirrorStopped
 		d.Error = state.Stopped
@@ -263,7 +268,12 @@ func describeCopy(t *broker.Topic, d answer.MirrorTopic, failure string) answer.
 func sumMirror(m *answer.Mirror) {
 	counts := make(map[string]int)
 	isLagKnown := m.CheckedSeconds >= 0
+	total := 0
 	for _, t := range m.Topics {
+		if t.IsKept { // it follows nothing
+			continue
+		}
+		total++
 		counts[t.State]++
 		if t.State != answer.MirrorPromoted && t.State != answer.MirrorRefused {
 			m.Copied += t.Copied
@@ -272,7 +282,7 @@ func sumMirror(m *answer.Mirror) {
 		}
 	}
 	switch promoted := counts[answer.MirrorPromoted]; {
-	case promoted > 0 && promoted+counts[answer.MirrorRefused] == len(m.Topics):
+	case promoted > 0 && promoted+counts[answer.MirrorRefused] == total:
 		m.State = answer.MirrorPromoted
 		if m.Protocol != bridge.ProtocolTrunkline { // the source may be gone; a Trunkline is needed for the next switchover
 			m.Error = ""
@@ -281,7 +291,7 @@ func sumMirror(m *answer.Mirror) {
 	case m.Error != "", counts[answer.MirrorWaiting] > 0:
 		m.State = answer.MirrorWaiting
 		isLagKnown = isLagKnown && m.Lag > 0
-	case len(m.Topics) > 0 && counts[answer.MirrorRefused] == len(m.Topics):
+	case total > 0 && counts[answer.MirrorRefused] == total:
 		m.State = answer.MirrorRefused
 		isLagKnown = false
 	case counts[answer.MirrorStopped] > 0 && counts[answer.MirrorCopying] == 0:

@@ -1,7 +1,6 @@
 package service
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -78,9 +77,8 @@ func TestForcedPromotionReportsThatOmissionsAreUnknownWithoutACheck(t *testing.T
 		"the last check failed":     {answer.MirrorTopic{Name: "t", State: answer.MirrorWaiting, Ends: ends, Error: "timeout"}, true},
 	} {
 		d := describeCopy(local, row.reported, "connection refused")
-		text := strings.Join(forcedWarnings(new(answer.Mirror), &d, ends), "\n")
-		if strings.Contains(text, "unknown which groups") != row.want {
-			t.Errorf("%s: %s", name, text)
+		if isUnknown := !hasCheck(&d); isUnknown != row.want {
+			t.Errorf("%s: got %t", name, isUnknown)
 		}
 	}
 }

@@ -5,13 +5,16 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/service/sourcing"
@@ -56,6 +59,7 @@ func (a mirrorAdmin) promoteCopies(ctx context.Context, r request.Promote) (answ
 		}
 		if len(result.Waiting) == 0 {
 			m.Topics = chosen
+			result.Warnings = append(result.Warnings, a.keptWarnings(r)...)
 			a.promoteAll(ctx, &m, r.Force, &result)
 			return result, nil
 		}
@@ -74,8 +78,9 @@ func (a mirrorAdmin) choose(m *answer.Mirror, r request.Promote, result *answer.
 				fmt.Sprintf("mirror %s has no topic %s", m.Name, request.Clip(pattern)), "trunkline mirror info lists its topics")
 		}
 	}
+	var stopped []answer.MirrorTopic // they come last, so that their successors keep the subjects
 	for _, t := range m.Topics {
-		if !bridge.Patterns(r.Topics).Selects(t.Name) {
+		if !bridge.Patterns(r.Topics).Selects(t.Name) || t.IsKept && !slices.Contains(r.Topics, t.Name) {
 			continue
 		}
 		if !a.May(Describe, Topic(t.Name)) {
@@ -85,7 +90,7 @@ func (a mirrorAdmin) choose(m *answer.Mirror, r request.Promote, result *answer.
 		if fault := a.Authorize(Alter, Topic(t.Name)); fault != nil {
 			return nil, fault
 		}
-		getsNoCopy := t.State == answer.MirrorRefused || r.Force && a.copyOf(m, t.Name) == nil
+		getsNoCopy := t.State == answer.MirrorRefused || r.Force && a.lacksCopy(m, &t)
 		switch {
 		case t.State == answer.MirrorPromoted:
 			result.Promoted = append(result.Promoted, t.Name)
@@ -98,11 +103,28 @@ func (a mirrorAdmin) choose(m *answer.Mirror, r request.Promote, result *answer.
 		case t.State == answer.MirrorStopped && !r.Force:
 			return nil, errcode.New(errcode.TopicMirrored, fmt.Sprintf("the mirror of topic %s has stopped: %s", t.Name, t.Error),
 				"name only the other topics, or accept the copy as it is with --force")
+		case t.State == answer.MirrorStopped:
+			stopped = append(stopped, t)
 		default:
 			chosen = append(chosen, t)
 		}
 	}
-	return chosen, nil
+	return append(chosen, stopped...), nil
+}
+
+// keptWarnings names the kept copies that a request selects, but does not promote.
+func (a mirrorAdmin) keptWarnings(r request.Promote) []string {
+	var names []string
+	for _, t := range a.visibleTopics() {
+		isSkipped := bridge.Patterns(r.Topics).Selects(t.Meta.Name) && !slices.Contains(r.Topics, t.Meta.Name)
+		if t.Set.IsKept && t.Set.Mirror == r.Name && isSkipped {
+			names = append(names, t.Meta.Name)
+		}
+	}
+	if names == nil {
+		return nil
+	}
+	return []string{"these copies stay read-only and inactive unless you name them, because their topics were deleted: " + strings.Join(names, ", ")}
 }
 
 // copyOf returns the local topic that a mirror has created, or nil.
@@ -111,6 +133,12 @@ func (a mirrorAdmin) copyOf(m *answer.Mirror, name string) *broker.Topic {
 		return t
 	}
 	return nil
+}
+
+// lacksCopy is also true while the kept copy of a topic's predecessor has its name.
+func (a mirrorAdmin) lacksCopy(m *answer.Mirror, t *answer.MirrorTopic) bool {
+	local := a.copyOf(m, t.Name)
+	return local == nil || local.Set.IsKept && !t.IsKept
 }
 
 func aboutTopic(name string, texts ...string) (all []string) {
@@ -143,6 +171,7 @@ func (a mirrorAdmin) promoteAll(ctx context.Context, m *answer.Mirror, force boo
 	begin := time.Now()
 	result.Warnings = slices.Concat(result.Warnings, m.Warnings, m.Notes)
 	promoted := 0
+	isChecked := true
 	for i, d := range m.Topics {
 		if promoted > 0 && time.Since(begin) > promoteWait {
 			result.Waiting = append(result.Waiting, fmt.Sprintf("%d more topics are to be promoted", len(m.Topics)-i))
@@ -157,6 +186,10 @@ func (a mirrorAdmin) promoteAll(ctx context.Context, m *answer.Mirror, force boo
 		if force {
 			expected = nil
 		}
+		age := ""
+		if m.CheckedSeconds < 0 {
+			age = a.describeAge(ctx, t)
+		}
 		ends, err := a.broker.Mirrors().Promote(ctx, t, expected)
 		if err != nil {
 			result.Waiting = append(result.Waiting, aboutTopic(d.Name, err.Error())...)
@@ -165,13 +198,22 @@ func (a mirrorAdmin) promoteAll(ctx context.Context, m *answer.Mirror, force boo
 		promoted++
 		result.Promoted = append(result.Promoted, d.Name)
 		result.Warnings = append(result.Warnings, aboutTopic(d.Name, slices.Concat(d.Warnings, d.Notes)...)...)
+		if t.Current().Set.Subjects != t.Set.Subjects {
+			result.Warnings = append(result.Warnings,
+				aboutTopic(d.Name, "it records only its own name, because another topic overlaps with "+t.Set.Subjects)...)
+		}
 		if force {
-			result.Warnings = append(result.Warnings, aboutTopic(d.Name, forcedWarnings(m, &d, ends)...)...)
+			result.Warnings = append(result.Warnings, aboutTopic(d.Name, mayBeMissing(m, &d, ends)+age)...)
+			isChecked = isChecked && hasCheck(&d)
 		}
 	}
 	result.Warnings = append(result.Warnings, a.sourceWarnings(ctx, m, result.Promoted)...)
+	if !isChecked {
+		result.Warnings = slices.Insert(result.Warnings, 0,
+			"no current check of the source is available, so it is unknown which groups, consumers and settings are not copied")
+	}
 	if force && promoted > 0 {
-		result.Warnings = append(result.Warnings,
+		result.Warnings = slices.Insert(result.Warnings, 0,
 			"recent committed offsets, deletions and topics may be missing too, and a transaction may be copied only in part")
 	}
 	slices.Sort(result.Promoted)
@@ -189,17 +231,26 @@ func (a mirrorAdmin) sourceWarnings(ctx context.Context, m *answer.Mirror, promo
 	return all
 }
 
-// forcedWarnings describes what a copy may lack after a forced promotion. Only a successful check finds the groups and
-// settings that are left out, and its report does not survive a restart.
-func forcedWarnings(m *answer.Mirror, t *answer.MirrorTopic, ends []record.Offset) []string {
-	all := []string{mayBeMissing(m, t, ends)}
-	if t.State == answer.MirrorCopying {
-		all = append(all, "it was incomplete: "+t.Pending)
+// hasCheck reports whether it is known what a copy leaves out. Only a successful check finds those groups and settings, and
+// its report does not survive a restart.
+func hasCheck(t *answer.MirrorTopic) bool { return t.IsKept || t.Ends != nil && t.Error == "" }
+
+// describeAge returns the end of a warning with the time of a copy's last record, or "" if that is unknown.
+func (a mirrorAdmin) describeAge(ctx context.Context, t *broker.Topic) string {
+	ctx, cancel := context.WithTimeout(ctx, promoteWait/4)
+	defer cancel()
+	var newest int64
+	for id := range partition.ID(t.Meta.Partitions) {
+		tail, fault := a.broker.Mirrors().Tail(ctx, backup.Place{Topic: t.Meta.Name, TopicID: t.Meta.ID, Partition: id})
+		if fault != nil {
+			return ""
+		}
+		newest = max(newest, tail.Time)
 	}
-	if t.Ends == nil || t.Error != "" {
-		all = append(all, "no current check of its source is available, so it is unknown which groups, consumers and settings are not copied")
+	if newest == 0 {
+		return ""
 	}
-	return all
+	return "; its last record is from " + time.UnixMilli(newest).UTC().Format(time.RFC3339)
 }
 
 // endsShownMax is the number of partitions whose ends a warning lists.
@@ -212,6 +263,9 @@ func mayBeMissing(m *answer.Mirror, t *answer.MirrorTopic, ends []record.Offset)
 	}
 	if t.State == answer.MirrorStopped {
 		return text + "; its mirror had stopped: " + t.Error
+	}
+	if t.State == answer.MirrorCopying || t.Error != "" {
+		text += "; it was incomplete: " + cmp.Or(t.Error, t.Pending)
 	}
 	wasComplete := t.Ends != nil && slices.Equal(t.Ends, t.SourceEnds)
 	if t.Lag < 0 && !wasComplete {

@@ -282,6 +282,9 @@ func (c *Client) createOnDemand(ctx context.Context, name string, id partition.I
 	if !c.svc.creations.hasFailed.Load() {
 		c.AwaitFormed(ctx, time.Second) // the last broker may just have joined
 	}
+	if err := c.svc.checkReserved(ctx, name); err != nil {
+		return nil, err
+	}
 	t, err := c.broker.EnsureTopic(ctx, name, id)
 	c.svc.creations.hasFailed.Store(errors.Is(err, errcode.Of(errcode.MetadataUnavailable)))
 	if err != nil {

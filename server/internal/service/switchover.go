@@ -48,7 +48,7 @@ func describeStandby(m *answer.Mirror, cluster string, l switchover.Link, copies
 		m.Error = s.Stopped
 		m.Lag = -1
 	case l.Role == "" || l.Role.Follows() || m.Error != "" || m.CheckedSeconds < 0:
-	case len(m.Topics) == 0 || m.State == answer.MirrorStopped: // the kept copies of deleted topics follow nothing
+	case len(m.Topics) == 0 || m.State == answer.MirrorStopped || m.State == answer.MirrorSynced: // kept copies follow nothing
 		m.State = answer.MirrorIdle
 		m.Lag = 0
 	}
@@ -134,7 +134,7 @@ func (a mirrorAdmin) take(ctx context.Context, m answer.Mirror, step switchover.
 		return a.finish(ctx, m.Name, state)
 	case step.Action != switchover.Promote:
 		return a.store(ctx, m.Name, step)
-	case s.Fence != step.Term || s.Stopped != "" || len(s.Pending)+len(s.Obstacles) > 0:
+	case s.Fence != step.Term || s.Stopped != "" || len(s.Pending)+len(s.Unforcible(s.Obstacles)) > 0: // the client checks the other obstacles
 		return nil
 	}
 	ends := make(map[string][]record.Offset)
@@ -197,8 +197,10 @@ func (a mirrorAdmin) promote(ctx context.Context, r request.Promote) (answer.Pro
 	case l.Role == switchover.Fenced: // its kept copies were deleted at the other cluster
 	case !r.Force || len(r.Topics) > 0 || a.hasCopy(r.Name):
 		result, fault = a.promoteCopies(ctx, r)
+	default:
+		result.Warnings = a.keptWarnings(r)
 	}
-	if fault != nil || len(result.Waiting) > 0 {
+	if fault != nil || len(result.Waiting) > 0 || a.revivesOnly(r, result.Promoted) {
 		return result, fault
 	}
 	if l.Role.Follows() && a.hasCopy(r.Name) {
@@ -221,8 +223,19 @@ func (a mirrorAdmin) checkPromotion(r request.Promote, l switchover.Link) *errco
 		"repeat trunkline mirror switchover, perhaps with --abandon; if the other cluster is lost, promote the whole mirror with --force")
 }
 
+// revivesOnly reports whether a request has promoted only copies of deleted topics, which says nothing about the primary.
+func (a mirrorAdmin) revivesOnly(r request.Promote, promoted []string) bool {
+	return len(r.Topics) > 0 && !slices.ContainsFunc(promoted, func(name string) bool {
+		t := a.broker.Topics().Lookup([]byte(name))
+		return t != nil && !t.Meta.Mirror.LacksSource()
+	})
+}
+
+// hasCopy reports whether a mirror has a read-only copy, apart from the kept copies.
 func (a mirrorAdmin) hasCopy(mirror string) bool {
-	return slices.ContainsFunc(a.broker.Topics().All(), func(t *broker.Topic) bool { return t.Meta.Mirror.Mirror == mirror && t.Meta.Mirror.IsReadOnly() })
+	return slices.ContainsFunc(a.broker.Topics().All(), func(t *broker.Topic) bool {
+		return t.Meta.Mirror.Mirror == mirror && t.Meta.Mirror.IsReadOnly() && !t.Set.IsKept
+	})
 }
 
 // claimPrimary makes this cluster the primary that was promoted last.
@@ -235,7 +248,7 @@ func (a mirrorAdmin) claimPrimary(ctx context.Context, r request.Promote, l swit
 	if l.Role == switchover.Primary && !isSuperseded {
 		return nil
 	}
-	result.Warnings = append(result.Warnings, returningPrimary+r.Name)
+	result.Warnings = slices.Insert(result.Warnings, 0, returningPrimary+r.Name)
 	return metadataError(a.store(ctx, r.Name, switchover.Step{Action: switchover.Force, Term: peer.Term}))
 }
 

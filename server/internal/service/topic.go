@@ -45,6 +45,16 @@ func (c *Client) TopicNames() (names []string) {
 	return names
 }
 
+// ActiveTopicNames is TopicNames without the kept copies of deleted topics, which a client's pattern must not select.
+func (c *Client) ActiveTopicNames() (names []string) {
+	for _, t := range c.visibleTopics() {
+		if !t.Set.IsKept {
+			names = append(names, t.Meta.Name)
+		}
+	}
+	return names
+}
+
 func (a topicAdmin) topicInfo(_ context.Context, r request.TopicInfo) (answer.Topic, *errcode.Error) {
 	t, err := a.topicToDescribe(r.Name)
 	if err != nil {
@@ -145,7 +155,7 @@ func (s *Service) placement(t *broker.Topic, id int32) answer.Partition {
 func (s *Service) describe(t *broker.Topic, failed refreshFaults, look func(partition.ID) (*commitlog.Partition, *errcode.Error)) answer.Topic {
 	extents := failed != nil
 	d := answer.Topic{
-		Name: t.Meta.Name, ID: t.Meta.ID, Plan: t.Meta.Plan, Mirror: t.Set.Mirror,
+		Name: t.Meta.Name, ID: t.Meta.ID, Plan: t.Meta.Plan, Mirror: t.Set.Mirror, IsKept: t.Set.IsKept,
 		Settings: t.Set.Show(), Ignored: t.Set.Ignored(), Live: address.IsLive([]byte(t.Meta.Name), s.opt.LiveSubjects),
 	}
 	d.Settings["partitions"] = t.Meta.Partitions

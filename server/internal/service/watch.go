@@ -82,7 +82,7 @@ func (s *Service) watchTopics(ctx context.Context) {
 	known := map[string]string{} // topic ids by name
 	look := func(t *broker.Topic) {
 		name := []byte(t.Meta.Name)
-		if known[t.Meta.Name] == t.Meta.ID {
+		if known[t.Meta.Name] == t.Meta.ID || t.Set.IsKept {
 			return
 		}
 		known[t.Meta.Name] = t.Meta.ID

@@ -37,7 +37,7 @@ func Sources(ctx context.Context, c *trunkline.Client) ([]string, error) {
 // subjectsOf returns the patterns of the subjects that topics record.
 func subjectsOf(topics []trunkline.Topic) (patterns []string) {
 	for _, t := range topics {
-		if subjects, _ := t.Settings["subjects"].(string); subjects != "" {
+		if subjects, _ := t.Settings["subjects"].(string); subjects != "" && !t.IsKept {
 			patterns = append(patterns, strings.Split(subjects, ",")...)
 		}
 	}

@@ -34,7 +34,7 @@ type switchover struct {
 func (cs commands) switchoverCommand() *cobra.Command {
 	s := &switchover{shell: cs.shell}
 	cmd := &cobra.Command{
-		Use:   "switchover NAME [--primary URL | --primary-context NAME] [--dry-run] [--abandon] [--wait DURATION]",
+		Use:   "switchover NAME [--primary URL | --primary-context NAME] [--dry-run] [--force] [--abandon] [--wait DURATION]",
 		Short: "Make a standby the primary, and the primary its standby",
 		Long: "Make a standby the primary, and the primary its standby. Send the command to the standby, and name its mirror. The\n" +
 			"command checks both clusters, fences the primary, waits for the copy and promotes the standby. After a forced\n" +
@@ -51,6 +51,7 @@ func (cs commands) switchoverCommand() *cobra.Command {
 	cmd.Flags().StringVar(&s.primary.Server, "primary", "", "`URL` of the present primary; default is the mirror's source")
 	cmd.Flags().StringVar(&s.primary.Context, "primary-context", "", "`NAME` of the context for the present primary")
 	cmd.Flags().BoolVar(&s.options.DryRun, "dry-run", false, "make all checks and print the steps, but change nothing")
+	cmd.Flags().BoolVar(&s.options.Force, "force", false, "accept old transactions, and owners and consumers that are not copied")
 	cmd.Flags().BoolVar(&s.options.Abandon, "abandon", false, "end an incomplete switchover, and lift the fence of the primary")
 	cmd.Flags().DurationVar(&s.wait, "wait", switchoverWaitDefault, "give up after this `DURATION`; 0 means no limit")
 	_ = cmd.RegisterFlagCompletionFunc("primary-context", func(cmd *cobra.Command, _ []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
@@ -99,7 +100,7 @@ func (s *switchover) dialPrimary(ctx context.Context, c *trunkline.Client, name 
 	other, err := shell.Dial(ctx, to, s.hooks())
 	if err != nil {
 		s.note("hint: --primary or --primary-context names the other cluster and its login; " +
-			"if that cluster is lost, use trunkline mirror promote " + name + " --force")
+			"if that cluster is lost, see docs/guides/standby.md#fail-over-after-a-disaster")
 		return nil, fmt.Errorf("the other cluster: %w", err)
 	}
 	return other, nil
@@ -221,7 +222,7 @@ func (cs commands) resumeCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "resume NAME", Short: "Let a stopped standby follow its primary as that is now",
 		Long: "Let a standby follow its primary again, after a restore or a metadata recovery of the primary has stopped the mirror.\n" +
-			"The standby may have newer data than the primary, so consider trunkline mirror promote --force first.\n\n" +
+			"The standby may have newer data than the primary, so consider stopping the primary and failing over instead.\n\n" +
 			"After this command, " + strings.Replace(resumeWarning, "replaced by ", "replaced by\n", 1) + ".",
 		Example: "  trunkline mirror resume primary -s standby:8765",
 		Args:    shell.ArgCount(1, 1), ValidArgsFunction: cs.completeName, RunE: cs.shell.Connected(cs.resume),

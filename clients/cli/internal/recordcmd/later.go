@@ -79,6 +79,9 @@ func parseTime(text string) (time.Time, error) {
 
 func subjectsOf(t *trunkline.Topic) []string {
 	text, _ := t.Settings["subjects"].(string)
+	if t.IsKept { // it has given them up
+		text = ""
+	}
 	return strings.Split(text, ",")
 }
 

@@ -40,7 +40,7 @@ func (p *printer) toTheEnd(ctx context.Context, c *trunkline.Client, addr addres
 		}
 		names = names[:0]
 		for _, t := range all {
-			if covers(string(addr.Topic), t.Name) {
+			if covers(string(addr.Topic), t.Name) && !t.IsKept {
 				names = append(names, t.Name)
 			}
 		}

@@ -71,20 +71,57 @@ type State struct {
 	Altered bool `json:"altered,omitempty"`
 	// Stopped is why the topic is permanently not copied any more.
 	Stopped string `json:"stopped,omitempty"`
+	Deletion
 	// Forced and Ends are set by the promotion. Forced comes first, and keeps the mirror from writing.
 	Forced bool            `json:"forced,omitempty"`
 	Ends   []record.Offset `json:"ends,omitempty"`
 	// OwnEpochs has backup.Log.Epoch of the copy at its promotion, if there is a Cluster.
 	OwnEpochs []int32 `json:"own_epochs,omitempty"`
+	// OwnStarts has the first offsets of the copy at that promotion. Versions before 0.7.0 leave it out.
+	OwnStarts []record.Offset `json:"own_starts,omitempty"`
 	// Differences says why the topic of a former primary is Stopped.
 	Differences []answer.PartitionDifference `json:"differences,omitempty"`
 }
 
+// Deletion is what a standby stores about the deletion of a source topic.
+type Deletion struct {
+	// IsTracked is set if the source would record the deletion.
+	IsTracked bool `json:"tracked,omitempty"`
+	// IsDeleted is set if the source has deleted the topic. It stays set after a promotion.
+	IsDeleted bool `json:"deleted,omitempty"`
+}
+
+// Deleted describes Deletion.IsDeleted.
+const Deleted = "the source topic was deleted; the copy is kept, and stays inactive"
+
+// KeptAtSwitchover is State.Stopped for a copy that a switchover has left out. The text identifies such copies, so do not
+// change it.
+const KeptAtSwitchover = "the topic was deleted before a switchover; the copy is kept until you delete it with trunkline topic rm"
+
+// LacksSource reports whether the primary is known to have no topic that continues the copy.
+func (s *State) LacksSource() bool {
+	return s.IsDeleted || s.Stopped == KeptAtSwitchover || s.Differences != nil && s.Source == ""
+}
+
+// IsKept reports whether the topic is an inactive copy, which is promoted only by its name.
+func (s *State) IsKept() bool { return s.IsReadOnly() && s.LacksSource() }
+
+// YieldsName reports whether a new topic may take the name of the copy. The list of differences needs the names of its topics.
+func (s *State) YieldsName() bool { return s.IsKept() && s.Differences == nil }
+
+// ReadOnly returns the derived settings of the topic.
+func (s *State) ReadOnly() setting.ReadOnly {
+	if !s.IsReadOnly() {
+		return setting.ReadOnly{}
+	}
+	return setting.ReadOnly{Mirror: s.Mirror, IsMigrating: s.Cluster == "", IsKept: s.IsKept()}
+}
+
 // Describe returns the state for a mirror of this cluster.
 func (s *State) Describe() backup.Copy {
-	d := backup.Copy{Mirror: s.Mirror, Cluster: s.Cluster, IsReadOnly: s.IsReadOnly()}
+	d := backup.Copy{Mirror: s.Mirror, Cluster: s.Cluster, IsReadOnly: s.IsReadOnly(), IsKept: s.IsKept()}
 	if s.OwnEpochs != nil && s.Stopped == "" {
-		d.Handover = &backup.Handover{Source: s.Source, Ends: s.Ends, Epochs: s.OwnEpochs, SourceEpochs: s.Epochs, Milli: s.SyncedMilli}
+		d.Handover = &backup.Handover{Source: s.Source, Starts: s.OwnStarts, Ends: s.Ends, Epochs: s.OwnEpochs, SourceEpochs: s.Epochs, Milli: s.SyncedMilli}
 	}
 	return d
 }
@@ -114,6 +151,7 @@ type Copy struct {
 	ID         string            `json:"id"`
 	Partitions int32             `json:"partitions"`
 	Exact      setting.Exactness `json:"exact,omitempty"`
+	IsTiered   bool              `json:"tiered,omitempty"`
 	State      State             `json:"state"`
 	// See backup.RestoreProgress.
 	WriteBytes   int64 `json:"write_bytes"`
@@ -122,11 +160,12 @@ type Copy struct {
 
 // Tail describes the end of a copied log.
 type Tail struct {
-	End  record.Offset `json:"end"`
-	Live int64         `json:"live"`           // offsets that are not removed
-	Last record.Offset `json:"last"`           // of the last readable record; -1: there is none
-	Sum  uint32        `json:"sum"`            // of that record
-	Time int64         `json:"time,omitempty"` // its timestamp; earlier versions leave it out
+	Start record.Offset `json:"start,omitempty"`
+	End   record.Offset `json:"end"`
+	Live  int64         `json:"live"`           // offsets that are not removed
+	Last  record.Offset `json:"last"`           // of the last readable record; -1: there is none
+	Sum   uint32        `json:"sum"`            // of that record
+	Time  int64         `json:"time,omitempty"` // its timestamp; earlier versions leave it out
 }
 
 // Sum returns a checksum that distinguishes a record from another record at the same offset.
@@ -181,6 +220,8 @@ type Report struct {
 	answer.Mirror
 	// OtherProtocol names the refused topics that a mirror with the other protocol can copy.
 	OtherProtocol []string `json:"other_protocol,omitempty"`
+	// Reserved has the names and subjects of the topics of a standby's source.
+	Reserved []string `json:"reserved,omitempty"`
 }
 
 // LinkChange stores what a mirror has found out about its source.

@@ -184,7 +184,7 @@ func (b Box) ensure(ctx context.Context) (*broker.Topic, error) {
 	if err := b.Broker.Seals().PrepareLetters(); err != nil {
 		return nil, err
 	}
-	if t := b.Broker.Topics().Lookup([]byte(b.Topic)); t != nil {
+	if t := b.Broker.Topics().Lookup([]byte(b.Topic)); t != nil && !t.Set.IsKept {
 		b.raiseRetention(ctx)
 		return b.Broker.Seals().Seal(ctx, t)
 	}

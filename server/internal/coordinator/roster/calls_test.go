@@ -42,7 +42,7 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callReplace.remote, replaceArgs{target{1}, mirroring.Replacement{}},
 		`{"name":"groups","topic":"","groups":{"kind":"replace","home":1,"replace":`+calltest.JSON(mirroring.Replacement{})+`}}`)
 
-	calltest.Result(t, callChanged.remote, changedReply{7, coordinator.Changed{Names: []string{}, IsCut: true}},
+	calltest.Result(t, callChanged.remote, changedReply{Term: 7, Changed: coordinator.Changed{Names: []string{}, IsCut: true}},
 		`{"term":7,"cursor":{},"names":[],"more":true}`)
 	calltest.Result(t, callChanged.remote, changedReply{Term: 7}, `{"term":7,"cursor":{},"names":null}`)
 	calltest.Result(t, callList.remote, listReply{Term: 7, Groups: []answer.Group{{}}}, `{"term":7,"groups":`+calltest.JSON([]answer.Group{{}})+`}`)

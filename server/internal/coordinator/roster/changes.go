@@ -27,6 +27,7 @@ type changedArgs struct {
 type changedReply struct {
 	Term uint64 `json:"term"`
 	coordinator.Changed
+	Risks []backup.Risk `json:"risks,omitempty"`
 }
 
 func serveChanged(ctx context.Context, _ *Roster, c *term, a changedArgs) (changedReply, *errcode.Error) {
@@ -34,7 +35,10 @@ func serveChanged(ctx context.Context, _ *Roster, c *term, a changedArgs) (chang
 		a.After = coordinator.Cursor{}
 	}
 	changed, fault := c.ChangedGroups(ctx, a.After, a.Confirms)
-	return changedReply{c.id, changed}, fault
+	if fault != nil {
+		return changedReply{}, fault
+	}
+	return changedReply{c.id, changed, c.Risks()}, nil
 }
 
 func serveFenced(ctx context.Context, _ *Roster, c *term, _ target) (termReply, *errcode.Error) {
@@ -76,6 +80,7 @@ type watchedPartition struct {
 	term    uint64
 	cursor  coordinator.Cursor
 	names   map[string]bool
+	risks   []backup.Risk
 	failure *errcode.Error
 	retryAt time.Time
 }
@@ -106,6 +111,7 @@ func (w *GroupWatch) Collect(ctx context.Context, confirms bool, into *backup.Ch
 	for _, one := range results {
 		into.Groups = append(into.Groups, one.Groups...)
 		into.GoneGroups = append(into.GoneGroups, one.GoneGroups...)
+		into.Risks = append(into.Risks, one.Risks...)
 	}
 	fault = cmp.Or(fault, failure)
 	if fault != nil {
@@ -125,6 +131,7 @@ func (p *watchedPartition) collect(ctx context.Context, cp *Partition, confirms 
 	if p.failure != nil {
 		p.retryAt = time.Now().Add(changedShare * time.Since(begin))
 	}
+	result.Risks = p.risks
 	result.GoneGroups = slices.Collect(maps.Keys(page.gone))
 	result.Groups = slices.Collect(maps.Values(page.changed))
 	return result, p.failure
@@ -149,6 +156,7 @@ func (p *watchedPartition) readPage(ctx context.Context, cp *Partition, confirms
 	if got.Names != nil {
 		p.dropOthers(got.Names, into)
 	}
+	p.risks = got.Risks
 	seen := len(into.changed)
 	for _, g := range got.Groups {
 		p.names[g.Name] = true

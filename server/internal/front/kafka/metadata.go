@@ -37,7 +37,7 @@ func (c *conn) metadata(ctx context.Context, r *kmsg.MetadataRequest) kmsg.Respo
 	}
 	var names []string
 	if r.Topics == nil || r.Version == 0 && len(r.Topics) == 0 {
-		names, r.AllowAutoTopicCreation = c.client.TopicNames(), false
+		names, r.AllowAutoTopicCreation = c.client.ActiveTopicNames(), false
 	} else if r.Version < 4 {
 		r.AllowAutoTopicCreation = true
 	}

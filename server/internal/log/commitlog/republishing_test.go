@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -17,10 +18,10 @@ func TestBacklogBeginsWithFirstOwnRecordOrAtUpdate(t *testing.T) {
 	}{
 		"update":      {Settings{}, on, false, committed},
 		"new leader":  {on, on, false, written},
-		"promotion":   {Settings{HasRepublish: true, Mirror: "m"}, on, false, written},
+		"promotion":   {Settings{HasRepublish: true, ReadOnly: setting.ReadOnly{Mirror: "m"}}, on, false, written},
 		"restored":    {Settings{HasRepublish: true, IsRestoring: true}, on, false, written},
 		"late import": {on, on, true, none},
-		"copy":        {Settings{}, Settings{HasRepublish: true, Mirror: "m"}, false, none},
+		"copy":        {Settings{}, Settings{HasRepublish: true, ReadOnly: setting.ReadOnly{Mirror: "m"}}, false, none},
 		"restoring":   {Settings{}, Settings{HasRepublish: true, IsRestoring: true}, false, none},
 		"off":         {on, Settings{}, false, none},
 	} {

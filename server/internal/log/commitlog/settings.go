@@ -93,10 +93,8 @@ type Settings struct {
 	Tier *tier.Settings
 	// IsRestoring is set while the log is filled from a backup.
 	IsRestoring bool
-	// Mirror names the mirror that alone may write to the log; empty: none.
-	Mirror string
-	// IsFenced replaces that mirror with the transactions that are open.
-	IsFenced bool
+	// ReadOnly leaves the log to a mirror, or in a fenced cluster to the transactions that are open.
+	setting.ReadOnly
 	// IsForced refuses the mirror too, because a forced promotion reads the end of the copy.
 	IsForced bool
 	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only restored streams have it.
@@ -114,7 +112,7 @@ func (c *config) checkWriter(g *writeGroup) *errcode.Error {
 	case set.IsFenced:
 		return c.checkFence()
 	case set.Mirror != "" && (!g.restored || set.IsForced):
-		return setting.ErrMirrored(c.name.Topic, set.Mirror)
+		return set.CheckWritable(c.name.Topic)
 	case g.restored && set.Mirror == "" && !set.IsRestoring:
 		return errcode.New(errcode.StorageUnavailable, c.address+" is neither being restored nor mirrored", "nothing was written; try again")
 	}

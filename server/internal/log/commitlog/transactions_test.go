@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -306,7 +307,7 @@ func TestFenceAdmitsOnlyTransactions(t *testing.T) {
 func TestForcedPromotionRefusesTheMirror(t *testing.T) {
 	var c config
 	for _, isForced := range []bool{false, true} {
-		c.current.Store(&Settings{Mirror: "m", IsForced: isForced})
+		c.current.Store(&Settings{ReadOnly: setting.ReadOnly{Mirror: "m"}, IsForced: isForced})
 		if err := c.checkWriter(&writeGroup{groupKind: groupKind{restored: true}}); (err != nil) != isForced {
 			t.Errorf("forced %t: %v", isForced, err)
 		}

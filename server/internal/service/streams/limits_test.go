@@ -96,7 +96,7 @@ func TestAcknowledgementMakesRoomBeforeItIsConfirmed(t *testing.T) {
 func TestCopyOfAMirrorHasNoLimitsOfItsOwn(t *testing.T) {
 	for _, fields := range []string{workQueue, `"max_msgs":1`} {
 		for mirror, want := range map[string]bool{"": true, "m": false} {
-			set := setting.Topic{Mirror: mirror, Stream: setting.ParseStream([]byte(`{"config":{` + fields + `}}`))}
+			set := setting.Topic{ReadOnly: setting.ReadOnly{Mirror: mirror}, Stream: setting.ParseStream([]byte(`{"config":{` + fields + `}}`))}
 			expect(t, fields+" "+mirror, hasLimits(&broker.Topic{Set: set}), want)
 		}
 	}

@@ -77,7 +77,8 @@ func TestErasureByTheGuideLeavesNoPersonalData(t *testing.T) {
 	p.console.Set("TRUNKLINE_URL", p.primary.Client)
 	for _, block := range manual.Blocks(t, guides+"erase.md") {
 		if strings.Contains(block.Text, "$STANDBY") {
-			p.await(`"stopped"`)
+			p.await("whose name is in use again")
+			p.awaitSameRecords("orders")
 			scenario.AwaitAnswer(t, p.standby, "TOPIC INFO profiles", `"high_watermark":43`)
 			scenario.AwaitAnswer(t, p.standby, "TOPIC INFO VISITS", `"high_watermark":43`)
 			harness.Eventually(t, "the standby has the purge", func() bool {

@@ -134,6 +134,7 @@ func TestPrimaryFromASnapshotStopsTheWholeMirror(t *testing.T) {
 	for name, row := range map[string]struct{ later, evidence string }{
 		"records": {"trunkline pub t 2", "t/0 has lost committed records"},
 		"a group": {"trunkline group create h", "the source lacks group h"},
+		"a topic": {"trunkline pub newer 1", "the source lacks topic newer"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := start(t)

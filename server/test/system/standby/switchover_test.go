@@ -74,10 +74,13 @@ func TestSwitchoverNeedsTheWayBackAndAllTopics(t *testing.T) {
 	p.awaitEnds("[1]")
 	p.run("! trunkline mirror switchover primary", "has no mirror of this cluster")
 	p.link()
-	p.atPrimary("trunkline topic rm t --yes; trunkline pub t other")
-	p.run("! trunkline mirror switchover primary", "was recreated")
+	p.run("trunkline pub u local; trunkline topic create u --set 'subjects=u.*' -s $PRIMARY")
+	p.run("! trunkline mirror switchover primary --force", "a local topic u exists")
+	scenario.Ask(t, p.standby, "SEND u.a x", "-ERR TOPIC_MIRRORED")
+	p.eventually("trunkline mirror info standby -s $PRIMARY", "the standby does not copy everything")
+	p.run("! trunkline mirror switchover standby --abandon -s $PRIMARY", "nothing to abandon")
 	p.configurePrimary(`mirrors: [{name: standby, trunkline: "127.0.0.1:1"}]`)
-	p.run("trunkline topic rm t --yes; ! trunkline mirror switchover primary --wait 2s; trunkline pub t more -s $PRIMARY")
+	p.run("trunkline topic rm u --yes; ! trunkline mirror switchover primary --wait 2s; trunkline pub t more -s $PRIMARY")
 }
 
 func TestReturningPrimaryReportsItsDifferencesAndFollowsOnlyEqualLogs(t *testing.T) {
@@ -118,4 +121,6 @@ func TestOnlyOneOfTwoStandbysIsPromoted(t *testing.T) {
 	p.run("! trunkline mirror switchover primary -s "+third.Client, "has the role fenced")
 	p.run("trunkline mirror switchover primary; trunkline pub t 2")
 	p.eventually("trunkline get t/0@1 -s " + third.Client)
+	p.standby.Kill()
+	p.eventually("trunkline mirror info primary --json -s "+third.Client, "which is not synced", `"state":"waiting"`)
 }

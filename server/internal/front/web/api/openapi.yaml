@@ -889,6 +889,7 @@ components:
         live: {type: boolean}
         ignored: {type: array, items: {type: string}}
         mirror: {type: string}
+        kept: {type: boolean}
     Offsets:
       type: object
       required: [topic, partitions]
@@ -1056,6 +1057,7 @@ components:
         fence: {type: integer, format: int64}
         pending: {type: array, items: {type: string}}
         obstacles: {type: array, items: {type: string}}
+        forcible: {type: array, items: {type: string}}
         kept: {type: array, items: {type: string}}
         differences: {type: array, items: {$ref: "#/components/schemas/Difference"}}
     Difference:
@@ -1085,6 +1087,7 @@ components:
         lag: {type: integer, format: int64}
         lost: {type: integer, format: int64}
         grown: {type: integer, format: int64}
+        kept: {type: boolean}
         pending: {type: string}
         warnings: {type: array, items: {type: string}}
         notes: {type: array, items: {type: string}}

@@ -24,7 +24,7 @@ const trimsMax = 16
 func (t topicRow) checkEmptiable() *errcode.Error {
 	switch {
 	case t.Mirror != "":
-		return setting.ErrMirrored(t.Name, t.Mirror)
+		return setting.ReadOnly{Mirror: t.Mirror, IsKept: t.Topic.IsKept}.CheckWritable(t.Name)
 	case t.Tier().IsAttached:
 		return errcode.New(errcode.NotSupported, "the topic is attached from object storage, and is read-only", "take it over with trunkline tier takeover")
 	case t.Stream.Config.DenyPurge:

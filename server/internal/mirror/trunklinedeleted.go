@@ -1,0 +1,91 @@
+package mirror
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+)
+
+// presence says what has become of the source topic of a copy.
+type presence int
+
+const (
+	topicExists  presence = iota // or the copy is from another cluster
+	topicDeleted                 // the copy becomes inactive
+	topicMissing                 // the source lacks it for an unknown reason
+	topicLost                    // the source has gone back in time
+)
+
+const errMissing = stopError("the source lacks the topic, and has no record of its deletion, so this may be the only copy of its records")
+
+// followTopicDeletions marks the copies of deleted topics, and lets new source topics take their names.
+func (s *trunklineSource) followTopicDeletions(ctx context.Context, topics []*topic) error {
+	if !s.isFollowing() {
+		return nil
+	}
+	for _, t := range topics {
+		if !t.local.State.IsReadOnly() {
+			continue
+		}
+		found, err := s.findSource(ctx, t)
+		if err != nil {
+			return fmt.Errorf("ask whether topic %s was deleted: %w", t.local.Name, err)
+		}
+		if found == topicLost {
+			return s.stop(ctx, fmt.Sprintf("the source lacks topic %s, and has not deleted it", t.local.Name))
+		}
+		t.isMissing = found == topicMissing
+		state := t.local.State
+		state.IsDeleted = found == topicDeleted
+		if state.IsDeleted != t.local.State.IsDeleted {
+			if err := t.store(ctx, state); err != nil {
+				t.warnings = append(t.warnings, "its deletion is not stored yet: "+err.Error())
+			}
+		}
+		if t.local.State.YieldsName() && t.source.isOther(&t.local) { // the creation of the new copy renames the kept one
+			successor := topic{target: t.target, isSelected: t.isSelected}
+			successor.beginCheck(mirroring.Copy{Name: t.local.Name}, t.source, t.checked)
+			*t = successor
+		}
+	}
+	return nil
+}
+
+// findSource asks the source only about a topic that has vanished from its view.
+func (s *trunklineSource) findSource(ctx context.Context, t *topic) (presence, error) {
+	state := &t.local.State
+	id, isFromSource := strings.CutPrefix(state.Source, s.source.Cluster.ID+"/")
+	switch from := s.source.topics[id]; {
+	case from != nil && !from.Copy.IsKept:
+		return topicExists, nil
+	case from != nil, state.IsDeleted:
+		return topicDeleted, nil
+	case !isFromSource, state.IsKept():
+		return topicExists, nil
+	case !s.source.Cluster.TracksTopics: // the mark is removed if the topic appears again
+		return topicDeleted, nil
+	}
+	d, err := s.askAboutDeletion(ctx, backup.DeletedTopic, t.local.Name, id)
+	return presenceOf(d, state.IsTracked, s.link.SeenMilli), err
+}
+
+// presenceOf interprets the source's answer. At the time seenMilli, the source had all copied topics.
+func presenceOf(d backup.Deletion, isTracked bool, seenMilli int64) presence {
+	switch {
+	case d.Exists:
+		return topicExists
+	case d.IsRecorded, !isTracked:
+		return topicDeleted
+	case d.ForgottenMilli < seenMilli:
+		return topicLost
+	}
+	return topicMissing
+}
+
+func (s *trunklineSource) askAboutDeletion(ctx context.Context, kind, name, id string) (d backup.Deletion, _ error) {
+	err := command(s.conns.command).ask(ctx, fmt.Sprintf("BACKUP DELETED %s %s %s", kind, name, id), &d)
+	return d, err
+}

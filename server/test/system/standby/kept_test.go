@@ -1,0 +1,86 @@
+package standby
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+)
+
+func TestDeletedTopicsStayInactiveAfterAChangeOfRoles(t *testing.T) {
+	for _, command := range []string{"switchover primary", "promote primary --force"} {
+		t.Run(command, func(t *testing.T) {
+			p := start(t)
+			scenario.DeclareStream(t, p.primary, "CREATE", "OLD", `"subjects":["orders.>"]`)
+			p.atPrimary("trunkline pub orders.a old; trunkline pub jobs.bad bad; trunkline pub jobs.good good; trunkline group create g --set start=earliest")
+			p.link()
+			p.atPrimary("trunkline topic rm OLD --yes; trunkline topic rm jobs.bad --yes")
+			scenario.DeclareStream(t, p.primary, "CREATE", "NEW", `"subjects":["orders.>"]`)
+			p.atPrimary("trunkline pub orders.a new")
+			p.awaitSameRecords("NEW")
+			p.run("trunkline mirror "+command, "jobs.bad")
+
+			p.run("trunkline pub orders.a after; trunkline sub OLD@earliest --exit; ! trunkline pub jobs.bad x", "NEW/0@1", "old", "was deleted")
+			for _, read := range []string{"trunkline sub 'jobs.*' --group g --exit", "trunkline sub 'jobs.*@earliest' --exit"} {
+				if out := p.run(read, "good"); strings.Contains(out, "bad") {
+					t.Errorf("%s has read the deleted topic:\n%s", read, out)
+				}
+			}
+			p.run("trunkline backup saved", "topic OLD is left out")
+			p.run("trunkline topic create jobs.bad; trunkline pub jobs.bad x; trunkline get __kept-jobs_bad-1/0@0", "jobs.bad/0@0")
+			p.run("trunkline mirror promote primary OLD --force; trunkline pub orders.a last", "records only its own name", "NEW/0@2")
+		})
+	}
+}
+
+func TestRecreatedTopicIsCopiedAndOnlyAdministratorsReadItsPredecessor(t *testing.T) {
+	p := start(t)
+	js, _ := scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}, MaxMsgsPerSubject: 1})
+	scenario.Publish(t, js, "s.a", "trimmed", "first")
+	scenario.Publish(t, js, "s.b", "replaced")
+	p.addUsers()
+	p.run("trunkline user add local --admin --password-file password")
+	p.console.Set("TRUNKLINE_USER", "root")
+	p.console.Set("TRUNKLINE_PASSWORD", "a-long-password")
+	p.atPrimary("trunkline user add shop --password-file password; trunkline acl add shop consume 'topic:>'")
+	p.link(standbyLogin)
+	p.atPrimary("trunkline pub s.b second")
+	for _, value := range []string{"third", "fourth"} {
+		p.awaitSameRecords("S")
+		p.atPrimary("trunkline topic rm S --yes; trunkline pub S " + value)
+	}
+	p.run("trunkline mirror switchover primary")
+	for topic, want := range map[string]string{"__kept-S-1": "first\nsecond\n", "__kept-S-2": "third\n", "S": "fourth\n"} {
+		if got := p.run("trunkline sub " + topic + "@earliest --exit"); got != want {
+			t.Errorf("%s has %q, want %q", topic, got, want)
+		}
+	}
+	p.run(as("shop")+"! trunkline get __kept-S-2/0@0", "NOT_ALLOWED")
+}
+
+func TestPromotionOfADeletedTopicLeavesGroupsAndRolesAlone(t *testing.T) {
+	p := start(t)
+	p.atPrimary("seq 9 | trunkline pub t --lines; trunkline pub old 1; trunkline group create g; trunkline group seek g t/0@1 old/0@1")
+	p.link()
+	p.atPrimary("trunkline topic rm old --yes")
+	p.await(`"kept":true`)
+	p.run("trunkline mirror promote primary old --force; trunkline pub old 2; trunkline group seek g t/0@7 -s $PRIMARY")
+	p.awaitOffset("g", 7)
+	p.atPrimary("trunkline topic rm t --yes")
+	p.await(`"kept":true`)
+	p.run("trunkline mirror promote primary t --force; trunkline mirror info primary --json", `"role":"standby"`)
+	p.run("trunkline mirror resume primary; trunkline mirror switchover primary")
+}
+
+func TestStreamsThatExchangeTheirSubjectsAreStillCopied(t *testing.T) {
+	p := start(t)
+	p.atPrimary("for s in a b; do trunkline topic create T$s --set subjects=$s; done")
+	p.link()
+	p.pause()
+	p.atPrimary("trunkline topic alter Ta --set subjects=c; trunkline topic alter Tb --set subjects=a; trunkline topic alter Ta --set subjects=b")
+	p.atPrimary("trunkline pub a 1")
+	p.link()
+	p.run("trunkline mirror switchover primary; trunkline pub a 2; trunkline pub b 1", "Tb/0@1", "Ta/0@0")
+}
