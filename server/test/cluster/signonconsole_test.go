@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"fmt"
+	"io"
 	"net/http"
 	"net/http/cookiejar"
 	"net/url"
@@ -10,6 +12,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/auth/oidc/oidctest"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
@@ -176,5 +179,20 @@ func TestConsoleWithoutRefreshTokenKeepsTheFormAndRevisitsTheProvider(t *testing
 		if strings.Contains(s.broker.Log(), "login failed") {
 			s.Error("an expired session counts as a failed login")
 		}
+	})
+}
+
+func TestConsoleAsksForALoginIfTheSessionEndsDuringAnUpload(t *testing.T) {
+	withSignOn(t, testcluster.Options{Alone: true}, func(s *signOn) {
+		cookie := s.logInBriefly("unrenewed").Jar.Cookies(&url.URL{Scheme: "http", Host: s.broker.HTTP})[0]
+		<-time.After(50 * time.Second)
+		nc, err := s.cluster.DialContext(s.Context(), "tcp", s.broker.HTTP)
+		scenario.Must(s.T, err)
+		defer func() { _ = nc.Close() }()
+		_, err = fmt.Fprintf(nc, "POST /topics/orders/publish HTTP/1.0\r\nHost: %s\r\nCookie: %s\r\n"+
+			"Content-Type: application/x-www-form-urlencoded\r\nContent-Length: 100\r\n\r\nvalue=tea", s.broker.HTTP, cookie)
+		scenario.Must(s.T, err)
+		page, _ := io.ReadAll(nc) // the next line notices a missing part
+		s.want(string(page), "401 Unauthorized", "nothing was changed", "reload this page")
 	})
 }

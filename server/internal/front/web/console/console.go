@@ -194,6 +194,10 @@ func (c *console) guard(page route) http.Handler {
 			}
 		}
 		err := v.parseForm(c.formBytesMax())
+		if err != nil && v.isPost() && web.Ended(r, err).Code == errcode.NotAuthenticated { // the login has ended during the upload
+			c.loginVisit(w, r).render(http.StatusUnauthorized, data{"Page": "unsent form"})
+			return
+		}
 		v.set(data{"Sections": visible, "May": offers{client}, "Done": results[r.Form.Get("done")]})
 		v.set(data{"User": client.User(), "Identity": client.Identity(), "HasSession": c.sessions.has(r)})
 		if err == nil {
