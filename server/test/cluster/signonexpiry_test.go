@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -160,6 +161,40 @@ func TestGoClientOutlastsAStaleTokenSource(t *testing.T) {
 		}
 		s.Error("the subscription has ended")
 	})
+}
+
+func TestNATSLibraryOutlastsALateTokenOnlyWithTheOptionsOfTheGuide(t *testing.T) {
+	for want, option := range map[string]nats.Option{"reconnected": nats.IgnoreAuthErrorAbort(), "closed": nil} {
+		withSignOn(t, testcluster.Options{Alone: true}, func(s *signOn) {
+			begin, old := time.Now(), s.tokenFor(5*time.Second)
+			token := func() string {
+				if time.Since(begin) < 20*time.Second {
+					return old
+				}
+				return s.tokenFor(time.Hour)
+			}
+			events := make(chan string, 8) // more than a connection reports
+			report := func(event string) nats.ConnHandler { return func(*nats.Conn) { events <- event } }
+			reconnect := func(o *nats.Options) error {
+				o.AllowReconnect = true
+				return nil
+			}
+			nc := scenario.DialNATS(s.T, s.broker, reconnect, option, nats.TokenHandler(token), nats.MaxReconnects(-1),
+				nats.DisconnectErrHandler(func(*nats.Conn, error) { events <- "disconnected" }),
+				nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}),
+				nats.ReconnectHandler(report("reconnected")), nats.ClosedHandler(report("closed")))
+			got := <-events
+			scenario.Must(s.T, nc.Publish("orders", []byte("buffered")))
+			for got == "disconnected" {
+				got = <-events
+			}
+			s.want(got, want)
+			if got == "reconnected" {
+				<-time.After(time.Second)
+				s.want(s.http(s.broker.HTTPClient(), "GET /v1/topics/orders/records?from=0", "", "Authorization", "Bearer "+token()), "buffered")
+			}
+		})
+	}
 }
 
 func TestKafkaSessionNeedsReauthenticationAfterItsExpiry(t *testing.T) {
