@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"syscall"
 	"time"
 
@@ -33,7 +34,24 @@ func (p *program) openPorts(ctx context.Context) (ports server.Listeners, err er
 		}
 		ports.Kafka = append(ports.Kafka, l)
 	}
+	ports.KafkaIPv6 = listenOnIPv6Loopback(p.cfg.Kafka.Listen, ports.Kafka)
 	return ports, nil
+}
+
+// listenOnIPv6Loopback adds ::1 to each listener for localhost, because that name is advertised, and some clients try only its
+// first address. It ignores errors, because the machine may lack IPv6, or the configuration may list that address too.
+func listenOnIPv6Loopback(addresses []string, open []net.Listener) map[int]net.Listener {
+	added := make(map[int]net.Listener)
+	for i, address := range addresses {
+		if !strings.HasPrefix(strings.ToLower(address), "localhost:") {
+			continue
+		}
+		_, port, _ := net.SplitHostPort(open[i].Addr().String())
+		if l, err := net.Listen("tcp", net.JoinHostPort("::1", port)); err == nil {
+			added[i] = l
+		}
+	}
+	return added
 }
 
 // listenAfter works like listen. If the address is in use, and so is the data directory, it waits: after a quick

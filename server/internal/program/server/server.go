@@ -48,6 +48,8 @@ type Listeners struct {
 	HTTP      net.Listener   // nil: there is no HTTP
 	Kafka     []net.Listener // one for each address of kafka.listen
 	WebSocket net.Listener   // nil: there is none
+
+	KafkaIPv6 map[int]net.Listener // the second listener for localhost, by the index in Kafka
 }
 
 // Close closes the listeners that are open.
@@ -58,8 +60,8 @@ func (l Listeners) Close() error {
 // closeForClients closes the listeners of the text protocol and of Kafka's. That for WebSocket ends with the first.
 func (l Listeners) closeForClients() error {
 	err := closeListener(l.Clients)
-	for _, port := range l.Kafka {
-		err = errors.Join(err, closeListener(port))
+	for i, port := range l.Kafka {
+		err = errors.Join(err, closeListener(port), closeListener(l.KafkaIPv6[i]))
 	}
 	return err
 }

@@ -181,6 +181,9 @@ func (s *Server) serveClients() {
 			port.Advertise = address
 		}
 		s.accepting.Go(func() { s.end(s.kafka.Serve(l, port)) })
+		if second := ports.KafkaIPv6[i]; second != nil {
+			s.accepting.Go(func() { s.end(s.kafka.Serve(second, port)) })
+		}
 		s.log.Info("the Kafka port is ready", "address", l.Addr().String())
 	}
 	others := []net.Listener{s.local}
