@@ -346,6 +346,23 @@ func (d disk) list(dir string) (content, error) {
 	return c, nil
 }
 
+// isUnused reports whether a partition's directory certainly has only the files of a new log.
+func (d disk) isUnused(dir string) bool {
+	entries, err := d.fs.ReadDir(dir)
+	for _, e := range entries {
+		switch e.Name() {
+		case kafkalog.PartitionMetadataName, kafkalog.EpochCheckpointName:
+		case kafkalog.SegmentName(0), spareName:
+			if info, err := d.fs.Stat(filepath.Join(dir, e.Name())); err != nil || info.Size > 0 {
+				return false
+			}
+		default:
+			return false
+		}
+	}
+	return err == nil
+}
+
 // segmentPath returns the path of a segment's file.
 func segmentPath(dir string, base record.Offset) string {
 	return filepath.Join(dir, kafkalog.SegmentName(base))

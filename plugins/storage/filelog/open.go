@@ -184,7 +184,7 @@ func (s *Store) openLent(path string) (*Lent, vfs.Info, error) {
 }
 
 // identify makes sure that the partition's directory exists and has r's topic id. It moves a directory with another
-// topic id to quarantine. It reports whether it has created a new directory.
+// topic id to quarantine, unless that never had a record. It reports whether it has created a new directory.
 func (s *Store) identify(ctx context.Context, r storage.OpenRequest) (built bool, err error) {
 	dir := s.disk.partition(r.Partition.String())
 	id, err := s.topicID(dir)
@@ -198,6 +198,12 @@ func (s *Store) identify(ctx context.Context, r storage.OpenRequest) (built bool
 	switch {
 	case err == nil && id == r.Partition.TopicID:
 		return false, nil
+	case err == nil && r.Create && s.disk.isUnused(dir): // a repeated creation has overtaken the cleanup of a failed attempt
+		unused := r.Partition
+		unused.TopicID = id
+		if err := s.moveToTrash(unused); err != nil {
+			return false, err
+		}
 	case err == nil:
 		aside, err := s.disk.moveAside(dir, s.disk.quarantined(r.Partition.String(), id))
 		if err != nil {

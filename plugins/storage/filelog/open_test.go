@@ -122,6 +122,25 @@ func TestForeignDirectoryIsSetAside(t *testing.T) {
 	}
 }
 
+func TestCreateQuarantinesAForeignDirectoryOnlyIfItWasUsed(t *testing.T) {
+	for file, isKept := range map[string]bool{"next.spare": false, kafkalog.SegmentName(7): true, kafkalog.SegmentName(0) + ".cut-0": true} {
+		dir := t.TempDir()
+		s := newStore(t, dir, nil)
+		old := storagetest.Part()
+		old.TopicID = strings.Repeat("ab", 16)
+		w, _ := storagetest.NewWriter(t, s, storagetest.Creating(old, "core"))
+		w.Surrender()
+		write(t, filepath.Join(partDir(dir), file), "")
+		storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))
+		if err := s.Delete(t.Context(), old); err != nil || !exists(partDir(dir)) {
+			t.Errorf("%s: the late cleanup has failed, or deleted the new log: %v", file, err)
+		}
+		if aside := names(t, filepath.Join(dir, "quarantine")); (len(aside) > 0) != isKept {
+			t.Errorf("%s: the quarantine has %q", file, aside)
+		}
+	}
+}
+
 func TestOpenWithoutPartitionMetadataNeedsCheckpointEntry(t *testing.T) {
 	garbage := func(p string) error { return os.WriteFile(p, []byte("?"), 0o600) }
 	empty := func(p string) error { return os.Truncate(p, 0) }

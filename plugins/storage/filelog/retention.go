@@ -164,13 +164,21 @@ func (s *Store) Delete(ctx context.Context, which storage.Partition) error {
 	case id != which.TopicID:
 		return nil
 	}
+	if err := s.moveToTrash(which); err != nil {
+		return err
+	}
+	p.reset()
+	return nil
+}
+
+// moveToTrash deletes the directory of a partition, whose topic id the caller has checked.
+func (s *Store) moveToTrash(which storage.Partition) error {
 	trash := filepath.Join(s.disk.trash(), fmt.Sprintf("%s-%d", which.TopicID, which.ID))
-	trash, err = s.disk.moveAside(dir, trash)
+	trash, err := s.disk.moveAside(s.disk.partition(which.String()), trash)
 	if err != nil {
-		return fmt.Errorf("delete %s: %w", p.name, err)
+		return fmt.Errorf("delete %s: %w", which, err)
 	}
 	failpoint.Hit("plugin.delete.moved")
-	p.reset()
 	s.recoveryPoints.forget(which)
 	s.logStarts.forget(which)
 	s.trash.push(filepath.Base(trash))

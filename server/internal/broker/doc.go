@@ -61,6 +61,7 @@
 //   - the end of a log after a crash (filelog/cut.go): none is needed: only what a crash explains, and the bytes are
 //     saved beside the log
 //   - a damaged log, to quarantine (filelog/open.go): none is needed: it is moved, and only the operator deletes it
+//   - a log that never had a record (filelog/open.go): the creation of another topic with its name
 //   - a replica's log, to fetch it again (replication/open.go): its withdrawal in the metadata, while another replica
 //     is in sync
 //   - a replica's log, after a move (replication/move.go): its removal in the assignment, and in the broker's copy of
