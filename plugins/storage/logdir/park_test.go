@@ -223,14 +223,15 @@ func (d deaf) Close(ctx context.Context, r storage.CloseRequest) error {
 	return d.Plugin.Close(ctx, r)
 }
 
-// TestPublishersReadersAndRestartsShareFewDescriptors is mainly meant to expose data races and deadlocks.
+// TestPublishersReadersAndRestartsShareFewDescriptors exposes data races, deadlocks and leaked descriptors.
 func TestPublishersReadersAndRestartsShareFewDescriptors(t *testing.T) {
 	const partitions, records, restarts = 6, 16, 3 // a log goes offline if four plugins end while they open it
 	b := newBench(t)
 	logs := b.openMany(partitions, true, logdir.Settings{SegmentBytes: 500})
 	var writers, readers sync.WaitGroup
 	over := make(chan struct{})
-	defer func() { close(over); readers.Wait() }()
+	stopReaders := sync.OnceFunc(func() { close(over); readers.Wait() })
+	defer stopReaders()
 	defer writers.Wait()
 	for i, l := range logs {
 		writers.Go(func() {
@@ -268,6 +269,12 @@ func TestPublishersReadersAndRestartsShareFewDescriptors(t *testing.T) {
 			t.Errorf("partition %d has %d records", i, len(got))
 		}
 	}
+	stopReaders()
+	mustAdd(t, logs[0], "last") // so that the count must find a segment
+	eventually(t, "one or two segments are open", func() bool {
+		open := b.descriptors()
+		return open == 1 || open == 2
+	})
 }
 
 func total(logs []*logdir.Log) (sum record.Offset) {
