@@ -81,6 +81,12 @@ func (r *Records) IsHeldBy(off record.Offset, member Consumer) bool {
 	return o.state == InFlight && o.consumer == member
 }
 
+// IsFetched reports whether a fetcher has a record in flight.
+func (r *Records) IsFetched(off record.Offset) bool {
+	o, _ := r.open.get(off)
+	return r.members.isFetcher(o.consumer)
+}
+
 // Ready returns how many records were read earlier and can be delivered now.
 func (r *Records) Ready() int { return len(r.ready) }
 

@@ -290,7 +290,9 @@ func (s *sender) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 	if p.isOrdered() {
 		return s.applyInOrderLocked(p, a, now)
 	}
-	if s.api.name != "" { // in JetStream, a report about an earlier delivery counts, too
+	// In JetStream, a report about an earlier delivery counts, too. But a late -NAK must not take a record from a share
+	// consumer, whose other acknowledgements would then fail.
+	if s.api.name != "" && (a.Kind != jetstream.Refused || !p.records.IsFetched(off)) {
 		attempt = p.records.Attempts(off)
 	}
 	earlier := false

@@ -61,9 +61,13 @@ func (ss *shareSession) checkAcksLocked(p *sharedPartition, one *share.Partition
 	}
 	origin := s.originLocked(p)
 	for _, a := range one.Acks {
-		isLate := a.Run != origin.Run && a.Stamp == origin.Stamp
 		for off := a.From; off < a.To; off++ {
-			if !p.records.IsHeldBy(off, ss.consumer.id) && !(isLate && s.acceptsLateLocked(p, off, a.Type)) {
+			switch {
+			case p.records.IsHeldBy(off, ss.consumer.id):
+			case a.Stamp != origin.Stamp:
+				return share.ErrNotHeld
+			case p.hasEndedLocked(off): // the session's broker has checked that the client got it, and has not acknowledged it
+			case a.Run == origin.Run || !s.acceptsLateLocked(p, off, a.Type):
 				return share.ErrNotHeld
 			}
 		}
@@ -71,17 +75,20 @@ func (ss *shareSession) checkAcksLocked(p *sharedPartition, one *share.Partition
 	return nil
 }
 
-// acceptsLateLocked decides about a record that the session has got from an earlier coordinator, or that it may have
+// hasEndedLocked reports whether a record is finished, removed or given up, so that an acknowledgement has no effect on it.
+func (p *sharedPartition) hasEndedLocked(off record.Offset) bool {
+	return p.records.State(off) == group.Done || p.records.IsGivenUp(off)
+}
+
+// acceptsLateLocked decides about an open record that the session has got from an earlier coordinator, or that it may have
 // acknowledged already.
 func (s *sender) acceptsLateLocked(p *sharedPartition, off record.Offset, kind share.AckType) bool {
 	state := p.records.State(off)
 	switch {
-	case kind == share.Renew:
+	case kind == share.Renew, kind == share.Reject:
 		return false
-	case kind == share.Release, state == group.Done:
+	case kind == share.Release:
 		return true
-	case kind == share.Reject:
-		return p.records.IsGivenUp(off)
 	case state == group.InFlight, state == group.Reserved: // another member would get a record whose acceptance is confirmed
 		return false
 	}
@@ -98,9 +105,12 @@ func (ss *shareSession) applyAcksLocked(p *sharedPartition, acks []share.Ack, no
 			p.incomplete = true
 		}
 		for off := a.From; off < a.To; off++ {
-			if a.Type == share.Accept || a.Type == share.Gap {
+			switch {
+			case p.hasEndedLocked(off):
+				p.incomplete = true // the entry about its end may still fail
+			case a.Type == share.Accept, a.Type == share.Gap:
 				p.records.Ack(off)
-			} else if p.records.IsHeldBy(off, ss.consumer.id) {
+			case p.records.IsHeldBy(off, ss.consumer.id):
 				s.applyToHeldLocked(p, off, a.Type, now)
 			}
 		}
@@ -127,7 +137,7 @@ func (s *sender) applyToHeldLocked(p *sharedPartition, off record.Offset, kind s
 func (s *sender) awaitLettersLocked(p *sharedPartition, acks []share.Ack) chan *errcode.Error {
 	var givenUp []record.Offset
 	for _, a := range acks {
-		for off := a.From; off < a.To && (a.Type == share.Release || a.Type == share.Reject); off++ {
+		for off := a.From; off < a.To && a.Type != share.Renew; off++ {
 			if p.records.IsGivenUp(off) {
 				givenUp = append(givenUp, off)
 			}

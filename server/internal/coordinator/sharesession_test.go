@@ -8,6 +8,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/share"
@@ -80,6 +81,36 @@ func TestShareAppliesAllAcknowledgementsOfAPartitionOrNone(t *testing.T) {
 		f.pass(20 * time.Second)
 		f.expect("expired lock", s.call(0, s.ack(4, share.Accept)), notHeld)
 		f.expect("renewed lock", s.call(0, s.ack(0, share.Accept)), "")
+		f.expectStored("3")
+	})
+}
+
+func TestShareAppliesTheRestIfARecordHasEndedMeanwhile(t *testing.T) {
+	late := func(kind jetstream.AckKind) func(*fixture, *fakeReceiver) {
+		return func(f *fixture, slow *fakeReceiver) { f.report(Ack{Of: slow.delivery(0), Kind: kind}) }
+	}
+	trim := func(f *fixture, _ *fakeReceiver) { f.apply(trimTo(1)) }
+	type row struct {
+		meanwhile func(*fixture, *fakeReceiver)
+		kind      share.AckType
+	}
+	runRows(t, map[string]row{
+		"deleted and accepted": {trim, share.Accept},
+		"deleted and released": {trim, share.Release},
+		"deleted and rejected": {trim, share.Reject},
+		"deleted and renewed":  {trim, share.Renew},
+		"late +ACK":            {late(jetstream.Acked), share.Accept},
+		"late +TERM":           {late(jetstream.Terminated), share.Accept},
+		"late -NAK":            {late(jetstream.Refused), share.Accept},
+	}, func(f *fixture, r row) {
+		f.create(sharing, "{}")
+		slow := f.subscribeWithRoom(1)
+		f.pass(time.Minute)
+		s := f.shareSession("a")
+		f.expect("fetch", s.call(3), "0#2 1#1 2#1")
+		r.meanwhile(f, slow)
+		f.pass(2 * checkEvery)
+		f.expect("outcome", s.call(0, s.ack(0, r.kind), s.ack(1, share.Accept), s.ack(2, share.Accept)), "")
 		f.expectStored("3")
 	})
 }

@@ -104,6 +104,7 @@ func TestShareGroupKeepsConfirmedAcknowledgementsWhenABrokerEnds(t *testing.T) {
 				ended := w.connect(all...)
 				w.expectFetch("0#1 1#1 2#1")
 				w.expect(w.Acknowledge(kafkaconn.Accept(1)), "")
+				w.expect(w.Acknowledge(kafkaconn.Accept(1), kafkaconn.Accept(2)), "INVALID_RECORD_STATE")
 				if row.endsCoordinator {
 					ended = coordinator
 				}
