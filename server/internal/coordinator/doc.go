@@ -58,7 +58,7 @@
 //
 // # Share groups
 //
-// A share consumer of Kafka is a Member that only keeps its topics subscribed (sharemember.go). Each of its share sessions,
+// A share consumer of Kafka is a Member (sharemember.go) that is assigned partitions (shareassign.go). Each of its sessions,
 // one for each leader, is a Consumer of the sender (sharesession.go). A request applies and stores its acknowledgements
 // (shareack.go), and waits for the sender's next round with records (sharefetch.go). Package share has the messages. Neither
 // members nor sessions are stored.

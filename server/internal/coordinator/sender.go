@@ -252,6 +252,7 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 	})
 	ready := s.positions.isStartStoredLocked() && !g.isFrozenLocked() // the start is stored before the first delivery
 	idle := ready
+	var unclaimed []*sharedPartition
 	room := !g.dispatch.isFullLocked(s)
 	for _, p := range s.parts.list {
 		if p.log == nil {
@@ -260,19 +261,21 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 		s.watchLocked(p)
 		_, _, ok := s.nextLocked(p)
 		idle = idle && !ok
-		canSend := ok && ready && room && s.ownerHasRoomLocked(p) && s.shares.isAwaitedLocked(p)
+		canSend := ok && ready && room && s.ownerHasRoomLocked(p)
 		if canSend {
 			switch {
 			case now.Before(s.api.pauseEnd):
 				earlier(s.api.pauseEnd)
 			case now.Before(p.pausedUntil):
 				earlier(p.pausedUntil)
+			case !s.shares.isAwaitedLocked(p):
+				unclaimed = append(unclaimed, p)
 			default:
 				work = append(work, p)
 			}
 		}
 	}
-	earlier(s.shares.beginRoundLocked(now, work))
+	earlier(s.shares.beginRoundLocked(now, work, unclaimed))
 	if idle {
 		for _, m := range s.consumers {
 			if m.waiter != nil {

@@ -185,8 +185,8 @@ func (all *shareSessions) isAwaitedLocked(p *sharedPartition) bool {
 }
 
 // beginRoundLocked orders the partitions of a round, and ends the fetches whose time is over. It returns when the next
-// fetch is due, or the zero time.
-func (all *shareSessions) beginRoundLocked(now time.Time, work []*sharedPartition) (next time.Time) {
+// fetch is due, or the zero time. The unclaimed partitions have records for which no member waits.
+func (all *shareSessions) beginRoundLocked(now time.Time, work, unclaimed []*sharedPartition) (next time.Time) {
 	if len(all.byID) == 0 {
 		return next
 	}
@@ -199,7 +199,7 @@ func (all *shareSessions) beginRoundLocked(now time.Time, work []*sharedPartitio
 		if f == nil {
 			continue
 		}
-		wait := f.request.Wait
+		wait := f.waitLocked(unclaimed)
 		if held := session.inFlightLocked(); held > 0 && isContended || held >= s.members.Window() {
 			wait = min(wait, shortWait(f.begun.Sub(session.acquiredAt)))
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/share"
 )
 
 // ShareFeature names share groups in the error for a cluster with earlier versions.
@@ -31,13 +32,17 @@ type ShareHeartbeat struct {
 	MayDescribe, MayConsume func(topic string) bool
 }
 
-// shareMember is the Member for a share consumer. It is assigned all partitions of its topics, and gets their records
+// shareMember is the Member for a share consumer. It is assigned partitions (shareassign.go), and gets their records
 // through share sessions. It is not stored, so it joins the next coordinator again.
 type shareMember struct {
 	sessions        *shareSessions
 	user            string
 	profile         group.KafkaProfile
-	assignment      []group.TopicPartitions
+	topics          []group.TopicPartitions // the subscribed topics that exist, with all partitions
+	target          share.Subscriber
+	assignment      []group.TopicPartitions // as of its last heartbeat
+	requestedAt     time.Time               // when one of its sessions last had a request; zero: not since its topics have changed
+	wasAbsent       bool                    // see balanceLocked
 	epoch, previous group.Generation
 	kafkaSession    // for its memory and its last heartbeat
 }
@@ -187,9 +192,12 @@ func (g *Group) renewShareMemberLocked(m *shareMember, r *ShareHeartbeat) *errco
 		return fault
 	}
 	now := time.Now()
-	assignment := g.env.partitionsOf(profile.Names, r.MayDescribe)
-	hasNewTopic := m.noteCreatedLocked(assignment)
+	topics := g.env.partitionsOf(profile.Names, r.MayDescribe)
+	hasNewTopic := m.noteCreatedLocked(topics)
 	m.profile = profile
+	if m.renewed.After(m.sessions.comparedAt) {
+		m.sessions.comparedAt = m.renewed
+	}
 	m.renewed = now
 	s := cmp.Or(g.native.sessions[r.Member], &session{joined: now, refusal: r.Refusal})
 	s.client = answer.Client{Address: profile.Address, Name: profile.Client}
@@ -198,24 +206,26 @@ func (g *Group) renewShareMemberLocked(m *shareMember, r *ShareHeartbeat) *errco
 		g.native.addLocked(r.Member, m, s, patterns)
 		g.registry.joined.add(g)
 		g.updateTopicsLocked(now)
-		if len(assignment) < len(profile.Names) { // the next coordinator must also read a later topic from its first record
+		if len(topics) < len(profile.Names) { // the next coordinator must also read a later topic from its first record
 			g.saveLocked(group.Save{Members: true}, nil)
 		}
 	}
 	g.scheduleLocked(s.timeout / checksPerSession)
-	m.assignLocked(assignment)
+	m.subscribeLocked(topics, r.MayConsume)
+	m.sessions.balanceLocked()
+	m.assignLocked(r.Epoch)
 	return nil
 }
 
 // noteCreatedLocked has the topics read from their first record that have appeared during the member's subscription, and
 // reports whether there are any. The topicWatcher does that too, but the start must be stored before the assignment.
 func (m *shareMember) noteCreatedLocked(next []group.TopicPartitions) (found bool) {
-	assigned := make(map[string]bool, len(m.assignment))
-	for _, t := range m.assignment {
-		assigned[t.ID] = true
+	known := make(map[string]bool, len(m.topics))
+	for _, t := range m.topics {
+		known[t.ID] = true
 	}
 	for _, t := range next {
-		if !assigned[t.ID] && slices.Contains(m.profile.Names, t.Name) {
+		if !known[t.ID] && slices.Contains(m.profile.Names, t.Name) {
 			m.sessions.sender.topics.noteCreatedLocked(t.ID)
 			found = true
 		}
@@ -239,19 +249,8 @@ func (env *environment) partitionsOf(topics []string, isAllowed func(topic strin
 	return all
 }
 
-// assignLocked gives the member a new epoch if its assignment is new.
-func (m *shareMember) assignLocked(next []group.TopicPartitions) {
-	isSame := func(a, b group.TopicPartitions) bool { return a.ID == b.ID && len(a.Partitions) == len(b.Partitions) }
-	if m.epoch > 0 && slices.EqualFunc(m.assignment, next, isSame) {
-		return
-	}
-	m.sessions.epoch++
-	m.assignment = next
-	m.previous = m.epoch
-	m.epoch = m.sessions.epoch
-}
-
 func (m *shareMember) releaseLocked() {
+	m.sessions.isUnbalanced = true
 	_ = m.sessions.sender.native.kafka.resizeLocked(&m.kafkaSession, 0)
 }
 

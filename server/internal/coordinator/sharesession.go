@@ -18,6 +18,11 @@ type shareSessions struct {
 	sender *sender
 	byID   map[string]*shareSession
 	epoch  group.Generation // rises with each new assignment of a shareMember
+
+	isUnbalanced bool // members or their topics have changed since balanceLocked
+	// comparedAt is the time of the newest heartbeat that its member has followed with another one. Absence is measured at
+	// this time, so that a pause of all members, or of this broker, moves no partitions.
+	comparedAt time.Time
 }
 
 // shareSession is the Receiver for one share consumer at one broker. It exists while it has a request or records.
@@ -95,6 +100,9 @@ func (g *Group) beginShare(r *share.Request) (*shareAcks, *shareFetch, *errcode.
 	now := time.Now()
 	session := s.shares.sessionLocked(r)
 	session.activeAt = now
+	if m, ok := g.native.members[r.Member].(*shareMember); ok {
+		m.requestedAt = now
+	}
 	g.idleFrom = now
 	session.recallUnseenLocked(r.Seen, now)
 	acks := session.acknowledgeLocked(r, now)

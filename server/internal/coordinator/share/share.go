@@ -1,5 +1,5 @@
 // Package share has the messages between a share session, which is at the leader of its partitions, and the coordinator of
-// its group. It has no clock and does no I/O.
+// its group, and the assignor (assign.go). It has no clock and does no I/O.
 //
 // The coordinator has the state of all records. The session only remembers from which coordinator it got each record
 // (held.go), so that the next coordinator can apply a late acknowledgement.

@@ -18,7 +18,6 @@ import (
 var shareDifferences = map[string]string{
 	"ShareGroupHeartbeat: an unknown group": "UNKNOWN_MEMBER_ID instead of GROUP_ID_NOT_FOUND, so that the client joins again",
 	"ShareGroupHeartbeat: the first one":    "the first answer already has the assignment",
-	"ShareGroupHeartbeat: a second member":  "every member gets all partitions",
 	"ShareGroupDescribe: twice":             "a repeated group is described once",
 
 	"ShareGroupDescribe: only configured":                           "a configuration creates the group",
@@ -42,7 +41,7 @@ var shareDifferences = map[string]string{
 	"IncrementalAlterConfigs: share.auto.offset.reset=by":           "by_duration is refused",
 	"IncrementalAlterConfigs: share.isolation.level=read_un":        "only committed records are delivered",
 	"IncrementalAlterConfigs: share.renew.acknowledge.enable=false": "renewals are always allowed",
-	"IncrementalAlterConfigs: share.assignment.interval.ms":         "refused, because there is no assignor",
+	"IncrementalAlterConfigs: share.assignment.interval.ms":         "refused, because a heartbeat computes the assignment at once",
 	"IncrementalAlterConfigs: share.delivery.count.limit=-1":        "accepted, and means no limit",
 	"IncrementalAlterConfigs: share.delivery.count.limit=1 ":        "accepted, although Kafka's brokers have a minimum",
 	"IncrementalAlterConfigs: share.delivery.count.limit=100":       "accepted, although Kafka's brokers have a maximum",
@@ -193,7 +192,7 @@ func shareHeartbeats(s *script) {
 	s.ask("a missing topic", with(q.firstBeat("carla"), func(r *shareBeat) { r.SubscribedTopicNames = []string{"missing"} }), "MemberEpoch")
 	s.ask("leaves", q.leave("carla"))
 	q.settle(q.firstBeat("berta"))
-	s.ask("a second member", q.firstBeat("berta"), "MemberEpoch")
+	s.ask("a second member", q.firstBeat("berta"), "MemberEpoch", "Partitions") // it may get either partition
 	s.ask("leaves", q.leave("berta"))
 	s.ask("leaves", q.leave("anna"))
 	s.ask("after leaving", anna)
