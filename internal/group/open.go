@@ -16,6 +16,7 @@ type openRecords struct {
 	last   *openChunk                   // that was used last, or nil
 	lastAt record.Offset                // its key
 	count  int
+	closed func(record.Offset) // may be nil
 }
 
 // chunkRecords is the number of records in a chunk. With larger chunks, records that stay open alone would cost much memory.
@@ -76,6 +77,9 @@ func (r *openRecords) remove(off record.Offset) {
 	}
 	c.used &^= 1 << i
 	r.count--
+	if r.closed != nil {
+		r.closed(off)
+	}
 	if c.used == 0 {
 		delete(r.chunks, at)
 		r.last = nil
@@ -99,3 +103,12 @@ func (r *Records) Open() int { return r.open.count }
 
 // OpenOffsets returns these records, ascending.
 func (r *Records) OpenOffsets() []record.Offset { return r.open.offsets() }
+
+// IsOpen reports whether a record was read and is not done.
+func (r *Records) IsOpen(off record.Offset) bool {
+	_, ok := r.open.get(off)
+	return ok
+}
+
+// OnClose sets a function that gets each record that stops being open, also through Abandon. It must not use r.
+func (r *Records) OnClose(closed func(record.Offset)) { r.open.closed = closed }

@@ -27,6 +27,8 @@ const Step = 64 << 10
 type Budget struct {
 	used   atomic.Int64 // by shares and loans
 	queued atomic.Int64 // by partitions
+	cached atomic.Int64 // the part of used that Caches have
+	caches atomic.Int64 // number of Caches with bytes
 	max    atomic.Int64
 	over   chan struct{} // one element: the maximum is exceeded
 

@@ -184,7 +184,7 @@ func (s *sender) openingsLocked(p *sharedPartition) openings {
 	o := openings{save: !s.saving.due.IsZero(), room: s.members.HasRoom(group.AnyPartition)}
 	if p != nil {
 		_, o.again = p.records.Again()
-		o.full = p.records.Full() || s.isFullLocked()
+		o.full = p.isFullLocked() || s.isFullLocked()
 	}
 	return o
 }

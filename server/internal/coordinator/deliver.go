@@ -26,7 +26,7 @@ func (p *sharedPartition) nextLocked() (from *source.Source, at record.Offset, o
 		return &p.fresh, p.fresh.Offset, true
 	}
 	at = p.records.Next()
-	return &p.fresh, at, p.log.ReadBound() > at && !p.records.Full()
+	return &p.fresh, at, p.log.ReadBound() > at && !p.isFullLocked()
 }
 
 // deliver sends records of one partition while members have room, up to a limit.
@@ -40,6 +40,7 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition, turns *tier.Tu
 	if isTiered {
 		ctx = turns.Context(ctx)
 	}
+	defer s.unlockToDrainLocked(ctx, p)
 	begin := time.Now()
 	now := begin
 	for n := 0; n < roundRecords || n < roundRecordsInRun && s.members.IsInRun(p.name); n++ {
@@ -48,7 +49,9 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition, turns *tier.Tu
 			return
 		}
 		if !from.Loaded || from.Offset != at {
-			p.pauseSourcesLocked(from)
+			if from == &p.fresh || p.cachedLocked(at) == nil {
+				p.pauseSourcesLocked(from)
+			}
 			err := s.unlockToReadLocked(ctx, p, from, at)
 			if isTiered { // downloads must not count against the ack wait
 				now = time.Now()
@@ -103,7 +106,8 @@ func (p *sharedPartition) pauseSourcesLocked(inUse *source.Source) {
 // releaseTrimmedLocked releases the sources that may have buffered records below the start of the log. Their next read
 // moves the group to that start.
 func (p *sharedPartition) releaseTrimmedLocked() {
-	if p.again.IsTrimmed(p.log) {
+	hasNoCursor := p.again.Cursor.Partition() != p.log // its record is from the cache or from a dead letter
+	if p.again.IsTrimmed(p.log) || hasNoCursor && p.again.Loaded && p.copyLocked(p.again.Offset) == nil {
 		p.again.Release()
 	}
 	if p.fresh.IsTrimmed(p.log) {
@@ -121,29 +125,36 @@ func (p *sharedPartition) releaseFreshLocked() {
 
 // unlockToReadLocked reads the record at an offset. It unlocks the group for that, unless the record is in memory.
 func (s *sender) unlockToReadLocked(ctx context.Context, p *sharedPartition, from *source.Source, at record.Offset) error {
-	filter := s.filter
-	if from == &p.again {
-		if c := p.copyLocked(at); c != nil {
-			s.group.mu.Unlock()
-			defer s.group.mu.Lock()
-			return from.ReadCopy(ctx, s.group.env.broker, s.group.meta.Name, at, c)
-		}
-		if filter.Text != "" {
-			return s.unlockToReadAgainLocked(ctx, p, at)
-		}
+	if from == &p.fresh {
+		return s.unlockToReadLogLocked(ctx, p, from, at, s.filter)
 	}
-	if from.ReadBuffered(p.log, at, filter) {
+	if c := p.copyLocked(at); c != nil {
+		s.group.mu.Unlock()
+		defer s.group.mu.Lock()
+		return from.ReadCopy(ctx, s.group.env.broker, s.group.meta.Name, at, c)
+	}
+	if err := s.unlockToRereadLocked(ctx, p, at); err != nil { // whatever the filter selects now
+		return err
+	}
+	return s.unlockToCountLocked(ctx, p, from)
+}
+
+// unlockToReadLogLocked is Source.Read. It unlocks the group, unless the record is in the cursor's buffer.
+func (s *sender) unlockToReadLogLocked(ctx context.Context, p *sharedPartition, from *source.Source, at record.Offset, f source.Filter) error {
+	if from.ReadBuffered(p.log, at, f) {
 		return nil
 	}
 	s.group.mu.Unlock()
 	defer s.group.mu.Lock()
-	return from.Read(ctx, p.log, at, filter)
+	return from.Read(ctx, p.log, at, f)
 }
 
-// unlockToReadAgainLocked reads a record that was read before, whatever the filter selects now. It counts the new records that
-// the filter selects as pending.
-func (s *sender) unlockToReadAgainLocked(ctx context.Context, p *sharedPartition, at record.Offset) error {
+// unlockToCountLocked counts the new records that the group's filter selects as pending, if the group has a filter.
+func (s *sender) unlockToCountLocked(ctx context.Context, p *sharedPartition, from *source.Source) (err error) {
 	f := s.filter
+	if f.Text == "" {
+		return nil
+	}
 	next := p.records.Next()
 	selected := p.fresh.Selected
 	s.group.mu.Unlock()
@@ -151,10 +162,7 @@ func (s *sender) unlockToReadAgainLocked(ctx context.Context, p *sharedPartition
 	if p.fresh.Filter != f.Text {
 		selected = f.Reader(p.log, next)
 	}
-	err := p.again.Read(ctx, p.log, at, source.Filter{})
-	if err == nil {
-		p.again.Pending, err = source.CountSelected(ctx, p.log, selected, next)
-	}
+	from.Pending, err = source.CountSelected(ctx, p.log, selected, next)
 	return err
 }
 
@@ -253,7 +261,7 @@ func hashKey(rules *group.Rules, r *record.Record) uint64 {
 func (s *sender) sendLocked(p *sharedPartition, from *source.Source, now time.Time) bool {
 	if from == &p.fresh && !from.Allowed {
 		if from.Offset >= p.records.Next() {
-			from.Allowed = p.records.Read(from.Offset, hashKey(&s.group.set.Records.Rules, &from.Record))
+			s.admitLocked(p)
 		}
 		if !from.Allowed {
 			from.Loaded = false

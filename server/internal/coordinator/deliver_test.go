@@ -64,6 +64,21 @@ func TestDeliverHandlesRecordThatWasReadButNotSent(t *testing.T) {
 	})
 }
 
+func TestDeliverKeepsOnlyOpenRecordsAndSendsNoTrimmedCopy(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.create(sharing+"order=key", "")
+		r := f.subscribe()
+		cache := &f.group().sender.partitionLocked(onlyPartition).cache
+		f.expect("copies", cache.Len(), 5)
+		f.apply(trimTo(3))
+		f.ack(r, 0)
+		f.expect("delivered", r.got, offsets{0, 1, 3, 4})
+		f.expect("copies after the trim", cache.Len(), 2)
+		f.apply(seekTo(5))
+		f.expect("copies after a seek", cache.Len(), 0)
+	})
+}
+
 func TestDeliverRepeatsOnlyUnacknowledgedRecordsAfterAckWait(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.create(sharing+"ack_wait=10s", "{}")

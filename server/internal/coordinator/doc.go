@@ -54,7 +54,7 @@
 // has accepted (outbox/receipt.go). With share=partitions the member is always the owner of the partition
 // (owner.go). group/pace.go adapts the window of a member to its speed, and group/suspects.go decides
 // whether a crash or timeout is the failure of a record. A publish does not wake the consumers that wait for other
-// subjects (wake.go).
+// subjects (wake.go). Records that are delivered out of order are kept in memory (cache.go).
 //
 // # Share groups
 //

@@ -34,8 +34,13 @@ type sharedPartition struct {
 	owner       *Consumer // with share=partitions
 	revoked     bool      // the owner gets no more records
 	fetchedAt   uint64    // number of its newest delivery to a share session
+	recordSources
+}
 
+// recordSources are the places from which the records of a partition are read.
+type recordSources struct {
 	fresh, again source.Source // used by the goroutine
+	cache        recordCache
 }
 
 func (p *sharedPartition) logID() entry.LogID { return entry.LogID{TopicID: p.topicID, ID: p.name.ID} }
@@ -78,16 +83,19 @@ func (t *partitionTable) releaseReplaced() {
 }
 
 func (s *sender) newPartition(from group.StoredPosition, done group.Ranges) *sharedPartition {
-	return &sharedPartition{
+	p := &sharedPartition{
 		name: from.Partition, topicID: from.TopicID, skipped: from.Skipped,
-		stored:  storedProgress{next: from.Next, done: slices.Clone(done)},
-		records: s.newRecords(from.Partition, from.Next, done),
+		stored: storedProgress{next: from.Next, done: slices.Clone(done)},
 	}
+	p.cache.Memory.Of = s.group.env.broker.Budget()
+	p.records = s.newRecords(p, from.Next, done)
+	return p
 }
 
-func (s *sender) newRecords(at group.Partition, position record.Offset, done group.Ranges) *group.Records {
+func (s *sender) newRecords(p *sharedPartition, position record.Offset, done group.Ranges) *group.Records {
 	r := group.NewRecords(s.group.set.Rules(), &s.members, position, done)
-	r.Partition = at
+	r.Partition = p.name
+	r.OnClose(p.cache.Remove)
 	return r
 }
 
@@ -137,7 +145,7 @@ func (s *sender) renewLocked(p *sharedPartition, position record.Offset, done gr
 	p.records.Abandon()
 	copies := p.records.Copies()
 	reserved := p.records.Reservations()
-	p.records = s.newRecords(p.name, position, done)
+	p.records = s.newRecords(p, position, done)
 	p.records.SetCopies(copies)
 	for off, holder := range reserved {
 		p.records.Reserve(off, holder)

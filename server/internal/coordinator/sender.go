@@ -296,6 +296,7 @@ func (s *sender) updateLocked(now time.Time) (next time.Time) {
 			continue
 		}
 		s.trimLocked(p)
+		p.ageCacheLocked(now)
 		p.records.Tick(now)
 		s.giveUpLocked(p, now)
 		if p.records.Changed() {
@@ -338,6 +339,7 @@ func (s *sender) stopLocked() {
 		}
 		p.fresh.Release()
 		p.again.Release()
+		p.cache.Clear()
 	}
 }
 
