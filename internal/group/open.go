@@ -16,6 +16,7 @@ type openRecords struct {
 	last   *openChunk                   // that was used last, or nil
 	lastAt record.Offset                // its key
 	count  int
+	unsent int                 // records without a delivery
 	closed func(record.Offset) // may be nil
 }
 
@@ -64,6 +65,11 @@ func (r *openRecords) set(off record.Offset, o openRecord) {
 	if c.used&(1<<i) == 0 {
 		c.used |= 1 << i
 		r.count++
+	} else if c.records[i].attempts == 0 {
+		r.unsent--
+	}
+	if o.attempts == 0 {
+		r.unsent++
 	}
 	c.records[i] = o
 }
@@ -77,6 +83,9 @@ func (r *openRecords) remove(off record.Offset) {
 	}
 	c.used &^= 1 << i
 	r.count--
+	if c.records[i].attempts == 0 {
+		r.unsent--
+	}
 	if r.closed != nil {
 		r.closed(off)
 	}
@@ -103,6 +112,9 @@ func (r *Records) Open() int { return r.open.count }
 
 // OpenOffsets returns these records, ascending.
 func (r *Records) OpenOffsets() []record.Offset { return r.open.offsets() }
+
+// Unsent returns how many open records were not delivered.
+func (r *Records) Unsent() int { return r.open.unsent }
 
 // IsOpen reports whether a record was read and is not done.
 func (r *Records) IsOpen(off record.Offset) bool {

@@ -95,6 +95,9 @@ func NewRecords(rules Rules, members *Consumers, position record.Offset, done Ra
 	if rules.KeyOrder {
 		r.keys = make(map[uint64][]record.Offset)
 	}
+	if len(done) > 0 {
+		r.reached = done[len(done)-1].To
+	}
 	r.advance()
 	return r
 }

@@ -19,11 +19,31 @@ type Retry struct {
 type retries struct {
 	earlier  map[record.Offset]Retry // of records that were delivered before r was created, and not read since
 	retried  []record.Offset         // records whose Retry has changed since the last call of Retried
+	reached  record.Offset           // end of the records that were done or delivered before r was created
 	stopping bool                    // see CountInFlight
 }
 
 // SetRetries sets the records that were delivered in vain before r was created.
-func (r *Records) SetRetries(all map[record.Offset]Retry) { r.earlier = all }
+func (r *Records) SetRetries(all map[record.Offset]Retry) {
+	r.earlier = all
+	for off := range all {
+		if !IsSpare(off) {
+			r.reached = max(r.reached, off+1)
+		}
+	}
+}
+
+// DeliveredBefore returns an offset below which all records were delivered before r was created. That follows from the
+// stored state only if first deliveries are in the order of their offsets.
+func (r *Records) DeliveredBefore() record.Offset {
+	if r.rules.KeyOrder || !r.rules.Explicit {
+		return 0
+	}
+	return r.reached
+}
+
+// NextNew returns the offset from which no record was read, or is known to have been delivered.
+func (r *Records) NextNew() record.Offset { return max(r.Next(), r.DeliveredBefore()) }
 
 // Retried returns the records that were delivered in vain and are not done: all of them, or those that have changed
 // since the last call.
@@ -114,9 +134,9 @@ type Deliveries struct {
 
 // Deliveries counts the records that were read and are not done.
 func (r *Records) Deliveries() Deliveries {
-	d := Deliveries{Next: r.Next()}
+	d := Deliveries{Next: r.NextNew()}
 	for _, off := range r.open.offsets() {
-		if o, _ := r.open.get(off); o.attempts > 0 {
+		if o, _ := r.open.get(off); o.attempts > 0 || off < r.DeliveredBefore() {
 			d.Delivered++
 			if o.first > 0 {
 				d.Since = max(d.Since, r.members.deliveries-o.first+1)

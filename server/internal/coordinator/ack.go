@@ -144,6 +144,9 @@ func (s *sender) applyAllLocked(a *Ack, records []deliveredRecord) {
 			s.changedLocked(p, now)
 		}
 	}
+	if known && (a.Kind == jetstream.Acked || a.Kind == jetstream.Terminated) {
+		s.counts.ackedAt = now
+	}
 	mayGiveUp := known && !p.isOrdered() && (a.Kind == jetstream.Terminated || a.Kind == jetstream.Refused)
 	if mayGiveUp {
 		s.giveUpLocked(p, now)
@@ -347,12 +350,17 @@ func (s *sender) subjectLocked(p *sharedPartition, from *source.Source) []byte {
 	return s.replies.subjects.Subject(&d)
 }
 
-// pendingLocked returns the number of later records in a partition that were not delivered yet.
+// pendingLocked returns the number of other records in a partition that were not delivered yet.
 func (s *sender) pendingLocked(p *sharedPartition, from *source.Source) int64 {
-	if from == &p.again && s.filter.Text == "" {
-		return source.Pending(p.log, p.records.Next())
+	unsent := int64(p.records.Unsent())
+	if p.records.Attempts(from.Offset) == 0 {
+		unsent = max(unsent-1, 0)
 	}
-	return from.Pending
+	isRepeated := from == &p.again || from.Offset < p.records.DeliveredBefore()
+	if isRepeated && s.filter.Text == "" {
+		return unsent + source.Pending(p.log, p.records.NextNew())
+	}
+	return unsent + from.Pending
 }
 
 // GroupOf returns the full name of the group in an acknowledgement of a consumer that JetStream's API has created. Its

@@ -126,7 +126,11 @@ func (p *sharedPartition) releaseFreshLocked() {
 // unlockToReadLocked reads the record at an offset. It unlocks the group for that, unless the record is in memory.
 func (s *sender) unlockToReadLocked(ctx context.Context, p *sharedPartition, from *source.Source, at record.Offset) error {
 	if from == &p.fresh {
-		return s.unlockToReadLogLocked(ctx, p, from, at, s.filter)
+		err := s.unlockToReadLogLocked(ctx, p, from, at, s.filter)
+		if err != nil || !from.Loaded || from.Offset >= p.records.DeliveredBefore() {
+			return err
+		}
+		return s.unlockToCountLocked(ctx, p, from)
 	}
 	if c := p.copyLocked(at); c != nil {
 		s.group.mu.Unlock()
@@ -155,7 +159,7 @@ func (s *sender) unlockToCountLocked(ctx context.Context, p *sharedPartition, fr
 	if f.Text == "" {
 		return nil
 	}
-	next := p.records.Next()
+	next := p.records.NextNew()
 	selected := p.fresh.Selected
 	s.group.mu.Unlock()
 	defer s.group.mu.Lock()
@@ -312,6 +316,7 @@ func (s *sender) sendLocked(p *sharedPartition, from *source.Source, now time.Ti
 			s.leaveLocked(m)
 		default:
 			s.replies.delivered++
+			s.counts.deliveredAt = now
 			p.records.Deliver(now, from.Offset, id)
 			if !s.group.set.Records.Explicit {
 				m.noteSent(p, from.Offset)

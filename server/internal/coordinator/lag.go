@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
@@ -163,10 +164,39 @@ func (p *sharedPartition) lagLocked(lag *answer.PartitionLag) {
 	lag.Lag = p.revivedLocked()
 }
 
-// reportedLocked returns the positions, and one with an unknown offset for each partition that is assigned and has
-// none.
+// addedLocked returns the starts in the partitions that were added to the topics of a group without members. They become
+// positions when a member joins. Kafka's consumer groups have none, because their clients choose partitions and starts.
+func (g *Group) addedLocked() (added []group.StoredPosition) {
+	if g.kinds.statusLocked().active > 0 {
+		return nil
+	}
+	last := make(map[string]partition.ID) // by topic
+	for at := range g.state.Partitions() {
+		last[at.Topic] = max(last[at.Topic], at.ID)
+	}
+	for name, id := range last {
+		t := g.env.topics.lookup(name)
+		at := group.Partition{Topic: name, ID: id}
+		if t == nil || !g.state.HasPosition(at, t.Meta.ID) || !g.sharesRecords() && !g.topics.readsLocked(name) {
+			continue
+		}
+		for at.ID++; int32(at.ID) < t.Meta.Partitions; at.ID++ {
+			if !g.topics.undecided[at] {
+				added = append(added, group.StoredPosition{Position: group.Position{Partition: at}, TopicID: t.Meta.ID})
+			}
+		}
+	}
+	return added
+}
+
+// reportedLocked returns the positions, the result of addedLocked, and a position with an unknown offset for each
+// partition that is assigned and has none.
 func (g *Group) reportedLocked() []group.StoredPosition {
 	all := g.correctedLocked()
+	if added := g.addedLocked(); len(added) > 0 {
+		all = append(all, added...)
+		group.SortPositions(all)
+	}
 	members := g.kinds.currentLocked()
 	var missing map[group.Partition]bool
 	if assigned := members.statusLocked().assigned; assigned != nil {

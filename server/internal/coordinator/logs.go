@@ -104,7 +104,7 @@ func (lt *logTracker) refreshGroups(ctx context.Context, all ...*Group) {
 	seen := make(map[group.Partition]bool)
 	for _, g := range all {
 		g.mu.Lock()
-		positions := g.state.Positions()
+		positions := append(g.state.Positions(), g.addedLocked()...)
 		if g.kinds.statusLocked().assigned != nil {
 			positions = g.reportedLocked()
 		}

@@ -88,6 +88,8 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, kin
 	g.delivery.seekLocked(to)
 	if kind == seekRestarts && g.sender != nil {
 		g.sender.replies.delivered = 0
+		g.sender.counts.deliveredAt = time.Time{}
+		g.sender.counts.ackedAt = time.Time{}
 	}
 	stored := make(chan *errcode.Error, 1)
 	for _, e := range effects {

@@ -61,12 +61,14 @@ type replies struct {
 	delivered uint64 // deliveries in this term
 }
 
-// counts are what GROUP INFO reports.
+// counts are what GROUP INFO and CONSUMER.INFO report.
 type counts struct {
 	lost      int64 // upper bound of the records that members did not receive
 	givenUp   int64 // records that have failed too often
 	givenUpAt int64 // when the last one was given up, in milliseconds since the epoch; 0: unknown
 	staleAcks int64 // acknowledgements without effect
+
+	deliveredAt, ackedAt time.Time // of the newest delivery and acknowledgement in this term; zero: there was none
 }
 
 func newSender(core *groupCore, positions *positionSet, topics *topicSet, native *nativeMembers) *sender {

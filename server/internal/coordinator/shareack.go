@@ -101,6 +101,9 @@ func (ss *shareSession) applyAcksLocked(p *sharedPartition, acks []share.Ack, no
 	s := ss.consumer.sender
 	for _, a := range acks {
 		needsEntry = needsEntry || a.Type != share.Renew
+		if a.Type != share.Renew && a.Type != share.Release {
+			s.counts.ackedAt = now
+		}
 		if a.Run != s.group.env.run { // the record may be done already, by an entry that has failed
 			p.incomplete = true
 		}

@@ -52,7 +52,13 @@ func (c *Coordinator) ShareOffsets(ctx context.Context, name string) ([]answer.P
 		return nil, fault
 	}
 	lag, fault := g.lag(ctx)
-	return lag.Partitions, fault
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	isUnused := func(p answer.PartitionLag) bool { // as in Kafka, such a partition has no start offset
+		_, hasStart := g.state.Next(group.Partition{Topic: p.Topic, ID: p.Partition})
+		return !hasStart && p.Lag == 0
+	}
+	return slices.DeleteFunc(lag.Partitions, isUnused), fault
 }
 
 // AlterShareOffsets sets start offsets of a share group without members, and creates the group if necessary.

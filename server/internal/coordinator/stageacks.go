@@ -144,6 +144,7 @@ func (g *groupCore) errNotCurrent(d *jetstream.Delivery, reason string) *errcode
 func (s *sender) ackReservedLocked(p *sharedPartition, holder group.Holder) {
 	for _, off := range p.records.ReservedBy(holder) {
 		p.records.Ack(off)
+		s.counts.ackedAt = time.Now()
 	}
 	s.signal()
 }

@@ -1,9 +1,11 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -38,6 +40,8 @@ type Progress struct {
 	Redelivered    int            // records that were delivered again and are in flight
 	Pending        int64          // records that were not delivered
 	Unacknowledged int            // records that were delivered, in flight or to be delivered again
+
+	DeliveredAt, AckedAt time.Time // of the newest delivery and acknowledgement in this term; zero: there was none
 }
 
 // StreamPosition is a record in JetStream's numbers.
@@ -177,13 +181,11 @@ func (s *StreamConsumer) Progress(ctx context.Context, t *broker.Topic) (Progres
 	if err := g.env.logs.checkOnline(t); err != nil {
 		return Progress{}, err
 	}
-	c, unread := g.sender.progress()
+	c, unread := g.readProgress()
 	for _, at := range unread {
-		n, err := at.filter.Count(ctx, at.log, at.next)
-		if err != nil {
+		if err := at.addTo(ctx, &c); err != nil {
 			g.env.log.Warn("the records that wait for a consumer cannot be counted", "group", g.meta.Name, "err", err)
 		}
-		c.Pending += n
 	}
 	return c, nil
 }
@@ -193,6 +195,34 @@ type unread struct {
 	log    *commitlog.Partition
 	next   record.Offset
 	filter source.Filter
+
+	// An earlier coordinator may have got further than next.
+	nextNew record.Offset // the records below it were delivered
+	done    group.Ranges  // from next on
+}
+
+// addTo counts the records. After an error, it also counts records that the filter does not select.
+func (u *unread) addTo(ctx context.Context, c *Progress) (err error) {
+	count := func(r group.Range) int64 {
+		if u.filter.Text != "" && err == nil {
+			after, afterErr := u.filter.Count(ctx, u.log, r.To) // first, so that a concurrent publish hides no record
+			from, fromErr := u.filter.Count(ctx, u.log, r.From)
+			err = cmp.Or(fromErr, afterErr)
+			if err == nil {
+				return max(from-after, 0)
+			}
+		}
+		return u.log.Removed().Live(r.From, r.To)
+	}
+	pending, err := u.filter.Count(ctx, u.log, u.nextNew)
+	for _, r := range (group.Ranges{}).Add(group.Range{From: u.next, To: u.nextNew}).Without(u.done) {
+		c.Unacknowledged += int(count(r))
+	}
+	for _, r := range u.done.From(u.nextNew) {
+		pending -= count(r)
+	}
+	c.Pending += max(pending, 0)
+	return err
 }
 
 // sequenceBefore returns the sequence of the record before an offset, or 0 if there is none.
@@ -203,10 +233,19 @@ func sequenceBefore(p *sharedPartition, next record.Offset) uint64 {
 	return jetstream.Sequence(p.name.ID, next-1)
 }
 
-// progress returns the progress without the records that were not read, and where these begin.
-func (s *sender) progress() (c Progress, rest []unread) {
-	s.group.mu.Lock()
-	defer s.group.mu.Unlock()
+// readProgress returns the progress without the records that were not read, and where these begin.
+func (g *Group) readProgress() (c Progress, rest []unread) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	s := g.sender
+	for _, p := range g.addedLocked() {
+		if log := g.env.openLog(p.Partition, p.TopicID); log != nil {
+			first := source.First(log)
+			rest = append(rest, unread{log: log, next: first, filter: s.filter, nextNew: first})
+		}
+	}
+	c.DeliveredAt = s.counts.deliveredAt
+	c.AckedAt = s.counts.ackedAt
 	c.Delivered.Consumer = s.replies.delivered
 	above := uint64(0) // deliveries after the floor
 	for _, p := range s.parts.list {
@@ -231,7 +270,8 @@ func (s *sender) progress() (c Progress, rest []unread) {
 		c.Delivered.Stream = max(c.Delivered.Stream, sequenceBefore(p, max(open.Next, start)))
 		c.Pending += int64(open.Undelivered)
 		if log != nil {
-			rest = append(rest, unread{log, next, s.filter})
+			nextNew := max(next, min(p.records.NextNew(), log.ReadBound()))
+			rest = append(rest, unread{log, next, s.filter, nextNew, slices.Clone(p.records.DoneAbove()).From(next)})
 		}
 	}
 	c.AckFloor.Consumer = s.replies.delivered - min(above, s.replies.delivered)

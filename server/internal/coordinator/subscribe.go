@@ -69,9 +69,8 @@ func (d *Delivery) Backlog() Backlog {
 	if !d.Explicit {
 		return b
 	}
-	b.Unacknowledged = int64(d.sender.openRecordsLocked())
-	if d.part.records.Attempts(d.Offset) == 0 {
-		b.Unacknowledged--
+	for _, p := range d.sender.parts.list {
+		b.Unacknowledged += int64(p.records.Open() - p.records.Unsent())
 	}
 	return b
 }

@@ -103,3 +103,15 @@ func TestConsumerSettingsKeepTheRulesForRedelivery(t *testing.T) {
 		expect(t, fields, fmt.Sprint(r.Explicit, r.InFlightMax, r.DeliverMax, r.AckWait, r.Backoff, set.Inactive), want)
 	}
 }
+
+func TestConsumerInfoHasTheTimesOfTheLastDeliveryAndAcknowledgement(t *testing.T) {
+	f := withStream(t, "", "")
+	f.must(f.putConsumer(f.local, "c", ""))
+	for _, want := range []string{"[false false]", "[true false]", "[true true]"} {
+		info, fault := f.s.Consumer(t.Context(), f.local, "S", "c")
+		f.must(fault)
+		expect(t, "has times", []bool{!info.Delivered.LastActive.IsZero(), !info.AckFloor.LastActive.IsZero()}, want)
+		f.publish("a")
+		f.consume("c", "2")
+	}
+}

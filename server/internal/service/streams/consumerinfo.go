@@ -31,8 +31,13 @@ type ConsumerInfo struct {
 }
 
 type sequences struct {
-	Consumer uint64 `json:"consumer_seq"`
-	Stream   uint64 `json:"stream_seq"`
+	Consumer   uint64    `json:"consumer_seq"`
+	Stream     uint64    `json:"stream_seq"`
+	LastActive time.Time `json:"last_active,omitzero"`
+}
+
+func sequencesOf(at coordinator.StreamPosition, active time.Time) sequences {
+	return sequences{at.Consumer, at.Stream, active.UTC()}
 }
 
 func (s *Service) describeConsumer(ctx context.Context, client *service.Client, t *broker.Topic, g *coordinator.StreamConsumer) (ConsumerInfo, *Fault) {
@@ -43,14 +48,14 @@ func (s *Service) describeConsumer(ctx context.Context, client *service.Client, 
 	stored := storedOf(g)
 	info := ConsumerInfo{
 		Stream: streamName(t), Name: g.Name, Created: stored.Created, Config: stored.Config,
-		Delivered: sequences(progress.Delivered), AckFloor: sequences(progress.AckFloor),
+		Delivered: sequencesOf(progress.Delivered, progress.DeliveredAt), AckFloor: sequencesOf(progress.AckFloor, progress.AckedAt),
 		AckPending: progress.Unacknowledged, Redelivered: progress.Redelivered, Pending: progress.Pending, Time: time.Now().UTC(),
 	}
 	info.Cluster = s.role.ledBy(s.broker.ID()) // only the coordinator describes a consumer
 	info.PauseLeft = max(time.Until(stored.Config.PauseUntil), 0)
 	info.Paused = info.PauseLeft > 0
 	if !g.Settings.Records.Explicit { // it is done when it was sent
-		info.AckPending, info.AckFloor = 0, info.Delivered
+		info.AckPending, info.AckFloor = 0, sequencesOf(progress.Delivered, time.Time{})
 	}
 	info.PushBound = stored.Config.DeliverSubject != "" && s.isBound(stored.Config.pushConfig)
 	id := consumerID{t.Meta.Name, g.Name}
