@@ -23,12 +23,13 @@ import (
 
 // StreamConsumer is a group as JetStream's API sees it: a consumer of one topic.
 type StreamConsumer struct {
-	Topic     string
-	Name      string // without the topic
-	Settings  group.Settings
-	Config    json.RawMessage // as CreateConsumer got it; nil: the group was created in another way
-	Owner     string          // dead letters need its rights; only for CreateConsumer and AlterConsumer
-	Inherited bool            // it was created in an earlier term
+	Topic       string
+	Name        string // without the topic
+	Settings    group.Settings
+	Config      json.RawMessage // as CreateConsumer got it; nil: the group was created in another way
+	Owner       string          // dead letters need its rights; only for CreateConsumer and AlterConsumer
+	Inherited   bool            // it was created in an earlier term
+	StartsAtEnd bool            // the group skips the records that are older than its first member
 
 	group *Group
 }
@@ -75,11 +76,13 @@ func (c *Coordinator) CreateConsumer(ctx context.Context, s StreamConsumer, star
 // AlterConsumer changes the settings of a consumer, except for those that JetStream does not have.
 func (c *Coordinator) AlterConsumer(ctx context.Context, s StreamConsumer) *errcode.Error {
 	return c.alter(ctx, catalog.Group{Name: group.QueueName(s.Topic, s.Name), Consumer: s.Config, Owner: s.Owner}, func(set *group.Settings) *errcode.Error {
-		letters := set.Records.DeadLetter
-		order := set.Records.KeyOrder
+		before := *set
 		*set = s.Settings
-		set.Records.DeadLetter = letters
-		set.Records.KeyOrder = order
+		set.Records.DeadLetter = before.Records.DeadLetter
+		set.Records.KeyOrder = before.Records.KeyOrder
+		if set.Records.Explicit {
+			set.Kafka = before.Kafka
+		}
 		return nil
 	})
 }
@@ -161,7 +164,11 @@ func (g *Group) consumer() StreamConsumer {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	topic, name, _ := strings.Cut(g.meta.Name, ":")
-	return StreamConsumer{Topic: topic, Name: group.UnescapeQueue(name), Settings: g.set, Config: g.meta.Consumer, Inherited: g.inherited, group: g}
+	t := g.env.topics.lookup(topic)
+	return StreamConsumer{
+		Topic: topic, Name: group.UnescapeQueue(name), Settings: g.set, Config: g.meta.Consumer, Inherited: g.inherited,
+		StartsAtEnd: t != nil && g.startsAtEndLocked(t), group: g,
+	}
 }
 
 // CheckAlteration returns the error with which a read-only copy or a fenced cluster refuses changes of the consumer.

@@ -236,7 +236,7 @@ func (ts *topicSet) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 			continue
 		}
 		switch {
-		case ts.group.set.Start != group.Latest, t.Meta.Retention() == catalog.RetentionWork: // a work queue deletes the jobs before the position
+		case !ts.group.startsAtEndLocked(t):
 			start[id] = source.First(p)
 		case wasAdded: // or a Kafka member has had it, and committed only in other partitions
 			start[id] = source.First(p)
@@ -249,6 +249,11 @@ func (ts *topicSet) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 	}
 	delete(ts.fresh, t.Meta.Name)
 	return start, true
+}
+
+// startsAtEndLocked reports whether the group skips the existing records of a topic. A work queue would delete them.
+func (g *groupCore) startsAtEndLocked(t *broker.Topic) bool {
+	return g.set.Start == group.Latest && t.Meta.Retention() != catalog.RetentionWork
 }
 
 // openTopicLocked opens all partitions of a topic in the background, and asks other brokers for the extents of theirs.

@@ -65,6 +65,7 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 	if fault := c.inheritLimits(t.Set.Stream.Config.ConsumerLimits); fault != nil {
 		return info, fault
 	}
+	asked := c
 	c.setDefaults()
 	if fault := cmp.Or(checkName(stream, c.Name), c.check()); fault != nil {
 		return info, fault
@@ -83,8 +84,15 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 		before = storedOf(&old)
 		c.PauseUntil = before.Config.PauseUntil // only Pause changes it
 	}
+	isSame := exists && sameConsumer(before.Config, c)
+	if exists && keepsLimits(&old, &before) {
+		c.keepLimits(&asked, &old.Settings.Records)
+		isSame = isSame || sameConsumer(before.Config, c)
+	}
 	switch {
-	case exists && action == "create" && !sameConsumer(before.Config, c):
+	case exists && old.Config == nil && before.Config.DeliverPolicy != c.DeliverPolicy:
+		return info, otherStart(&old, action, before.Config.DeliverPolicy)
+	case exists && action == "create" && !isSame:
 		return info, badConsumer(10148, "consumer already exists")
 	case !exists && action == "update":
 		return info, badConsumer(10149, "consumer does not exist")
@@ -96,7 +104,7 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 	}
 	if !exists {
 		fault = s.makeConsumer(ctx, client, t, c)
-	} else if !sameConsumer(before.Config, c) || s.takesOver(client, id, &before) {
+	} else if !isSame || s.takesOver(client, id, &before) {
 		fault = s.changeConsumer(ctx, client, id, c)
 	}
 	if fault != nil {
@@ -110,6 +118,16 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 		return info, newFault(fault.Code, fault.ErrCode, "the consumer is stored, but its state is unknown: "+fault.Description)
 	}
 	return info, fault
+}
+
+// otherStart refuses a deliver policy that contradicts the start of a group that this API has not created.
+func otherStart(g *coordinator.StreamConsumer, action, policy string) *Fault {
+	why := fmt.Sprintf("group %s has deliver_policy %s; ask for that policy, and move the group with trunkline group seek",
+		group.QueueName(g.Topic, g.Name), policy)
+	if action == "create" {
+		return badConsumer(10148, "consumer already exists: "+why)
+	}
+	return newFault(500, codeInvalidConsumer, "deliver policy can not be updated: "+why)
 }
 
 // otherConsumers describes the consumers of a stream apart from the one that is created or changed.
@@ -265,6 +283,7 @@ func (s *Service) changeConsumer(ctx context.Context, client *service.Client, id
 	if fault := s.authorizeOutput(client, id, &c, old.Settings.Records.DeadLetter); fault != nil {
 		return fault
 	}
+	stored.KeepsLimits = keepsLimits(&old, &stored)
 	stored.Config, stored.Owner = c, client.Reference()
 	g := coordinator.StreamConsumer{Topic: id.topic, Name: c.Name, Settings: c.settings(), Config: stored.encode(), Owner: stored.Owner}
 	if err := s.groups.AlterConsumer(ctx, g); err != nil {

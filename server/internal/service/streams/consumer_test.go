@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 )
 
@@ -113,5 +114,33 @@ func TestConsumerInfoHasTheTimesOfTheLastDeliveryAndAcknowledgement(t *testing.T
 		expect(t, "has times", []bool{!info.Delivered.LastActive.IsZero(), !info.AckFloor.LastActive.IsZero()}, want)
 		f.publish("a")
 		f.consume("c", "2")
+	}
+}
+
+func TestConsumerOfAnExistingQueueHasItsStart(t *testing.T) {
+	for stream, policies := range map[string][2]string{"": {deliverNew, deliverAll}, workQueue: {deliverAll, deliverNew}} {
+		f := withStream(t, stream, "a")
+		f.must(faultOf(f.s.groups.Create(t.Context(), "S:c", "", group.ShareSettings())))
+		info, fault := f.s.Consumer(t.Context(), f.local, "S", "c")
+		f.must(fault)
+		expect(t, "policy", info.Config.DeliverPolicy, policies[0])
+		expect(t, "other policy", codeOf(f.putConsumer(f.local, "c", fmt.Sprintf(`"deliver_policy":%q`, policies[1]))), codeInvalidConsumer)
+		f.must(f.putConsumer(f.local, "c", fmt.Sprintf(`"deliver_policy":%q`, policies[0])))
+	}
+}
+
+func TestCreateConsumerKeepsOmittedLimitsOnlyOfAnExistingQueue(t *testing.T) {
+	f := withStream(t, "", "")
+	set := group.ShareSettings()
+	set.Start = group.Earliest
+	f.must(faultOf(f.s.groups.Create(t.Context(), "S:queue", "", set)))
+	for _, step := range []struct{ name, fields, want string }{
+		{"queue", "", "5 50000"}, {"queue", `"description":"again"`, "5 50000"}, {"queue", `"max_deliver":-1,"max_ack_pending":7`, "0 7"},
+		{"own", `"max_deliver":3,"max_ack_pending":7`, "3 7"}, {"own", "", "0 1000"},
+	} {
+		f.must(f.putConsumer(f.local, step.name, step.fields))
+		g, fault := f.s.consumer(t.Context(), consumerID{"S", step.name})
+		f.must(fault)
+		expect(t, fmt.Sprint(step), fmt.Sprint(g.Settings.Records.DeliverMax, g.Settings.Records.InFlightMax), step.want)
 	}
 }

@@ -331,6 +331,8 @@ type storedConsumer struct {
 	// Ends has the end of each partition when a consumer with last_per_subject was created. Below it, the consumer gets only
 	// the last message of each subject. Package coordinator reads it.
 	Ends []record.Offset `json:"ends,omitempty"`
+	// KeepsLimits is set once the group has been configured outside this API, see keepLimits.
+	KeepsLimits bool `json:"keeps_limits,omitempty"`
 }
 
 func (s storedConsumer) encode() json.RawMessage {
@@ -353,6 +355,9 @@ func storedOf(g *coordinator.StreamConsumer) storedConsumer {
 	}
 	for _, pause := range r.Backoff {
 		s.Config.Backoff = append(s.Config.Backoff, int64(pause))
+	}
+	if g.StartsAtEnd {
+		s.Config.DeliverPolicy = deliverNew
 	}
 	s.Config.setDefaults()
 	return s

@@ -1,13 +1,16 @@
 package streams
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
@@ -25,6 +28,23 @@ func (c *ConsumerConfig) inheritLimits(limits setting.ConsumerLimits) *Fault {
 	}
 	orElse(&c.Inactive, max(limits.Inactive, 0))
 	return c.checkLimits(limits)
+}
+
+// keepsLimits reports whether a consumer's group was created outside this API, or has got a delivery limit or a topic for
+// dead letters there. For other consumers, a missing field means its default, as in nats-server.
+func keepsLimits(g *coordinator.StreamConsumer, stored *storedConsumer) bool {
+	r := &g.Settings.Records
+	hasOwnLetters := r.DeadLetter != "" && r.DeadLetter != g.Topic+coordinator.FailedSuffix
+	return r.Explicit && (g.Config == nil || stored.KeepsLimits || hasOwnLetters || r.DeliverMax != max(stored.Config.MaxDeliver, 0))
+}
+
+// keepLimits replaces defaults with the limits of the group, on which its other workers rely. asked is c before setDefaults.
+func (c *ConsumerConfig) keepLimits(asked *ConsumerConfig, r *group.RecordSettings) {
+	c.MaxDeliver = cmp.Or(asked.MaxDeliver, r.DeliverMax, c.MaxDeliver)
+	c.MaxAckPending = cmp.Or(asked.MaxAckPending, r.InFlightMax)
+	if len(asked.Backoff) == 0 {
+		c.AckWait = cmp.Or(asked.AckWait, int64(r.AckWait))
+	}
 }
 
 func (c *ConsumerConfig) checkLimits(limits setting.ConsumerLimits) *Fault {

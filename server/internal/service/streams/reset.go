@@ -67,6 +67,9 @@ func (s *Service) ResetConsumer(ctx context.Context, client *service.Client, str
 // checkReset refuses a sequence at which a consumer may not continue. p is the stream's first partition.
 func checkReset(ctx context.Context, t *broker.Topic, g *coordinator.StreamConsumer, p extent, seq uint64) *Fault {
 	c := storedOf(g).Config
+	if g.Config == nil { // the start of such a group is no lower bound
+		c.DeliverPolicy = deliverAll
+	}
 	switch {
 	case c.DeliverPolicy != deliverAll && c.DeliverPolicy != deliverSequence && c.DeliverPolicy != deliverTime:
 		return invalidReset("not allowed")
