@@ -146,7 +146,7 @@ func (c *conn) awaitCreations(selects func(*creation) bool) {
 		if !isClosed(one.done) && selects(one) {
 			c.flush()
 			<-one.done
-			c.pub.waitedMS = time.Now().UnixMilli()
+			c.pub.waitedMS = steadyMS(time.Now())
 		}
 	}
 	c.pub.creations = slices.DeleteFunc(c.pub.creations, func(one *creation) bool { return isClosed(one.done) })

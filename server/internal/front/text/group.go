@@ -182,7 +182,7 @@ func (m member) Idle(now time.Time) time.Duration {
 	if m.conn.keepalive.kind.Load() == kindUnknown {
 		return 0
 	}
-	return now.Sub(m.conn.keepalive.silentSince(time.UnixMilli(m.conn.keepalive.lastInput.Load())))
+	return now.Sub(m.conn.keepalive.silentSince(steadyTime(m.conn.keepalive.lastInput.Load())))
 }
 
 // Ping implements service.Member.

@@ -41,7 +41,7 @@ func TestPublishOnAHungDiskAnswersEachSend(t *testing.T) {
 	c, _ := listener(t, 1<<20)
 	c.srv.opt.Publish = time.Second
 	peer := talk(t, c)
-	c.pub.message.NowMS = 1000
+	c.keepalive.lastInput.Store(1000)
 	log := &hungLog{gate: make(chan struct{}), begun: make(chan struct{}, 1)}
 	p := commitlog.Open(storage.Partition{Topic: "t", TopicID: "one"}, log, commitlog.Options{
 		PublishTimeout: time.Minute, Durable: "disk", Set: commitlog.Settings{MessageBytes: 1 << 20}})

@@ -122,7 +122,7 @@ func (c *conn) passToGroups(cmd *line.Command, route service.Route, subject []by
 	c.ok()
 	if len(reply) > 0 && jsapi.IsStreamCreation(subject) { // later messages wait, as they do for a creation here
 		c.createAt(at, &jsapi.Request{Subject: string(subject), Reply: reply, Payload: cmd.Payload})
-		c.pub.waitedMS = time.Now().UnixMilli()
+		c.pub.waitedMS = steadyMS(time.Now())
 		return true, nil
 	}
 	m := jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload, User: c.client.Owner()}

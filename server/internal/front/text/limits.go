@@ -18,7 +18,7 @@ func (s *Server) expireAll(ctx context.Context) {
 			return
 		case now := <-backoff.NextTick(expireEvery):
 			for _, c := range s.openConns() {
-				c.box.Expire(now.UnixMilli())
+				c.box.Expire(steadyMS(now))
 			}
 		}
 	}

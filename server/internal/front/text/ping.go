@@ -13,7 +13,7 @@ import (
 // keepalive tracks whether the client is still there.
 type keepalive struct {
 	active     atomic.Bool  // input has arrived since the last tick of PingInterval
-	lastInput  atomic.Int64 // time of the last command, in milliseconds since 1970
+	lastInput  atomic.Int64 // time of the last command, as a result of steadyMS
 	excused    atomic.Int64 // time at which a quota has last slowed the client down, in the same unit
 	unanswered atomic.Int32 // PINGs sent since the last input
 	kind       atomic.Int32 // kind of client, as CONNECT names it; read by other goroutines too

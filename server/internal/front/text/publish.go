@@ -163,7 +163,7 @@ func (c *conn) publishRecord(cmd *line.Command, route service.Route, addr *addre
 	if refusal == nil {
 		c.queueRecord(cmd, to)
 	} else if refusal.Err.Code == errcode.PartitionerUnavailable {
-		c.pub.waitedMS = time.Now().UnixMilli()
+		c.pub.waitedMS = steadyMS(time.Now())
 	}
 	return refusal
 }
@@ -190,7 +190,7 @@ func (c *conn) awaitFormed() {
 			return
 		}
 	}
-	c.pub.waitedMS = time.Now().UnixMilli()
+	c.pub.waitedMS = steadyMS(time.Now())
 }
 
 // runRecordsMax is the length of a run of publishes, whose answers are encoded together.
@@ -242,12 +242,12 @@ func (c *conn) stageRecord(cmd *line.Command, route service.Route, addr *address
 	return nil
 }
 
-// due returns the time at which waiting for an outcome ends, in milliseconds since the epoch, or 0 without a timeout.
+// due returns the time at which waiting for an outcome ends, as a result of steadyMS, or 0 without a timeout.
 func (c *conn) due(timeout time.Duration) int64 {
 	if timeout == 0 {
 		return 0
 	}
-	return max(c.pub.message.NowMS, c.pub.waitedMS) + timeout.Milliseconds()
+	return max(c.keepalive.lastInput.Load(), c.pub.waitedMS) + timeout.Milliseconds()
 }
 
 // WillPublish implements service.Hooks. Without echo, the feeds of a topic must exist before the connection publishes to

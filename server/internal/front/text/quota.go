@@ -44,10 +44,10 @@ func (c *conn) excuse() {
 // excuse records that the client's silence is the server's doing.
 func (k *keepalive) excuse() {
 	k.active.Store(true)
-	k.excused.Store(time.Now().UnixMilli())
+	k.excused.Store(steadyMS(time.Now()))
 }
 
 // silentSince returns the later of a time and the last excuse.
 func (k *keepalive) silentSince(t time.Time) time.Time {
-	return time.UnixMilli(max(t.UnixMilli(), k.excused.Load()))
+	return steadyTime(max(steadyMS(t), k.excused.Load()))
 }

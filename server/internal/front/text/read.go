@@ -72,8 +72,9 @@ func (c *conn) awaitConnect(refusal *errcode.Error) error {
 // handleAll handles all complete commands.
 func (c *conn) handleAll(cmd *line.Command) error {
 	c.pub.message.Read++
-	c.pub.message.NowMS = time.Now().UnixMilli()
-	c.keepalive.lastInput.Store(c.pub.message.NowMS)
+	now := time.Now()
+	c.pub.message.NowMS = now.UnixMilli()
+	c.keepalive.lastInput.Store(steadyMS(now))
 	c.live.paceLeft = paceMax
 	defer c.flushLast()
 	published, content := int64(0), 0

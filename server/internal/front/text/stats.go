@@ -23,7 +23,7 @@ func (c *conn) Stats() registry.ConnStats {
 	one := registry.ConnStats{
 		Local: c.isLocal(), Internal: c.fromBroker,
 		ID: c.seen.id, Address: c.nc.RemoteAddr().String(), User: c.client.User(), Identity: c.client.Identity(), Start: c.seen.start,
-		LastActive: time.UnixMilli(c.keepalive.lastInput.Load()), Pending: sent.Pending,
+		LastActive: wallTime(c.keepalive.lastInput.Load()), Pending: sent.Pending,
 		Traffic: registry.Traffic{
 			MessagesIn: c.seen.messages.Load(), ContentIn: c.seen.content.Load(), BytesIn: c.seen.bytes.Load(),
 			MessagesOut: sent.Messages, ContentOut: sent.Content, BytesOut: sent.Bytes,

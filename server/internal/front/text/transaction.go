@@ -155,7 +155,7 @@ func (c *conn) awaitCoordinator(step func(context.Context)) {
 		select {
 		case ok := <-returned:
 			checkAside(ok)
-			c.pub.waitedMS = time.Now().UnixMilli()
+			c.pub.waitedMS = steadyMS(time.Now())
 			return
 		case <-tick:
 			c.excuse()

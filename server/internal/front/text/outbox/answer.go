@@ -41,7 +41,7 @@ type Request struct {
 	Reply     []byte           // reply subject for a JetStream acknowledgement; empty: none
 	Batch     *jetstream.Batch // that this publish commits; may be nil
 	Link      handle.Link      // place in a chain of PRODUCEs
-	Due       int64            // milliseconds since the epoch at which waiting for the outcome ends; 0: never
+	Due       int64            // when waiting for the outcome ends, in the milliseconds of Expire; 0: never
 	Memory    int              // bytes that the waiting request uses in addition to this
 }
 
