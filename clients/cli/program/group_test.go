@@ -10,6 +10,8 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/groupcmd"
 	"github.com/trunkline-mq/trunkline/clients/go/tlfake"
 	"github.com/trunkline-mq/trunkline/clients/internal/scripted"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
 func TestSubOfAQueueGroupContinuesOnAnotherConnection(t *testing.T) {
@@ -39,6 +41,25 @@ func TestSubOfAQueueGroupContinuesOnAnotherConnection(t *testing.T) {
 	reading.Wait()
 	if got.code != 0 || got.out != "one\ntwo\n" || !strings.Contains(got.err, "again, resuming with the unprocessed records") {
 		t.Errorf("%+v", got)
+	}
+}
+
+func TestSubFailsIfItsAcknowledgementsAreRefused(t *testing.T) {
+	for _, end := range []string{"--count=1", "--exit"} {
+		server, err := tlfake.New()
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = server.Close() })
+		run := func(args ...string) outcome {
+			return runWith(t, t.Context(), nil, append(args, "-s", server.Address())...)
+		}
+		run("pub", "t", "one")
+		run("group", "create", "t:workers", "--set", "share=records", "--set", "ack=explicit")
+		server.Fail(errcode.NotAllowed, 1, line.Pub)
+		if got := run("sub", "t", "--group", "t:workers", "--ack", end); got.code == 0 || !strings.Contains(got.err, "may be delivered again") {
+			t.Errorf("%s: %+v", end, got)
+		}
 	}
 }
 

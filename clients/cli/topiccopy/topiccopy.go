@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
@@ -50,8 +51,8 @@ type Copy struct {
 	// copied. Either may be nil.
 	Begun    func(records int64)
 	Progress func(records int64)
-	// Warn is called for each partition whose last records cannot be read yet, for records that are deleted before they
-	// are copied, for a stream, and for a destination that replaces timestamps. It may be nil.
+	// Warn is called for records that are deleted before they are copied, for a stream, and for a destination that
+	// replaces timestamps. It may be nil.
 	Warn func(error)
 }
 
@@ -73,7 +74,8 @@ func (c *Copy) Run(ctx context.Context) (Result, error) {
 		}
 		records += int64(p.HighWatermark-p.Start) - p.Hidden
 	}
-	if err := c.awaitReadable(ctx, source); err != nil {
+	delayed, err := c.awaitReadable(ctx, source)
+	if err != nil {
 		return r, err
 	}
 	if subjects, _ := source.Settings["subjects"].(string); subjects != "" && c.Warn != nil {
@@ -101,6 +103,10 @@ func (c *Copy) Run(ctx context.Context) (Result, error) {
 	if err = c.move(ctx, w); err == nil && len(later) > 0 {
 		err = c.To.AlterTopic(ctx, c.Destination, later)
 	}
+	if err == nil && len(delayed) > 0 {
+		err = fmt.Errorf("the copy may lack the records from %s on, which wait for a transaction or for replicas; see trunkline transaction ls",
+			strings.Join(delayed, ", "))
+	}
 	r.Seconds = time.Since(start).Seconds()
 	if err != nil {
 		return r, &IncompleteError{err}
@@ -111,22 +117,17 @@ func (c *Copy) Run(ctx context.Context) (Result, error) {
 // The wait for the records after an open transaction, and the pause between its requests.
 const readableWait, readablePause = 2 * time.Second, 100 * time.Millisecond
 
-// awaitReadable waits a moment until all records of a description can be read, and reports the others.
-func (c *Copy) awaitReadable(ctx context.Context, source *trunkline.Topic) (err error) {
+// awaitReadable waits a moment until all records of a description can be read, and returns where the others begin.
+func (c *Copy) awaitReadable(ctx context.Context, source *trunkline.Topic) (delayed []string, err error) {
 	now := source
 	for end := time.Now().Add(readableWait); len(unreadable(source, now)) > 0 && time.Now().Before(end); {
 		_ = backoff.Sleep(ctx, readablePause) // the request fails if ctx has ended
 		now, err = c.From.TopicInfo(ctx, c.Source)
 		if err != nil {
-			return err
+			return nil, err
 		}
 	}
-	for _, from := range unreadable(source, now) {
-		if c.Warn != nil {
-			c.Warn(fmt.Errorf("the copy may lack the records from %s on, which wait for a transaction or for replicas; see trunkline transaction ls", from))
-		}
-	}
-	return nil
+	return unreadable(source, now), nil
 }
 
 // unreadable returns the addresses from which the records of an earlier description cannot be read now.

@@ -314,6 +314,9 @@ func (g *groupReading) followQueue(ctx context.Context, c *trunkline.Client, mem
 			return err
 		}
 		if notice, ok := err.(*trunkline.ServerError); ok { // not wrapped: the consumer continues
+			if g.ack && notice.Code == errcode.NotAllowed {
+				return fmt.Errorf("%s: %w", unacknowledged, notice)
+			}
 			g.shell.Warn(notice)
 			continue
 		}
@@ -348,11 +351,30 @@ func (g *groupReading) printQueue(ctx context.Context, c *trunkline.Client, reco
 		return more, err
 	}
 	for i := range records {
+		if !more && i == len(records)-1 {
+			return false, ackLast(ctx, &records[i])
+		}
 		if err := records[i].Ack(); err != nil {
 			return false, err
 		}
 	}
 	return more, nil
+}
+
+const (
+	unacknowledged = "the printed records may be delivered again"
+	// lastAckTime leaves room for a failover of the coordinator.
+	lastAckTime = 15 * time.Second
+)
+
+// ackLast waits until the last acknowledgement is stored, because no later poll would report its failure.
+func ackLast(ctx context.Context, r *trunkline.QueueRecord) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, lastAckTime, errors.New("the server has not stored it; trunkline doctor may show why"))
+	defer cancel()
+	if err := r.AckSync(ctx); err != nil {
+		return fmt.Errorf("%s: %w", unacknowledged, err)
+	}
+	return nil
 }
 
 // offlineIn returns the partitions of topics or patterns that are offline, after a failover in progress.

@@ -93,7 +93,7 @@ func TestBackupWaitsOnlyForEarlierTransactions(t *testing.T) {
 	to := connect(t, harness.Start(t).Client)
 	to.run("trunkline restore "+dir, 0, "3 records")
 	to.equals(from, "plain", "table")
-	from.run("trunkline topic copy plain part", 0, "may lack the records from plain/0@2 on")
+	from.run("trunkline topic copy plain part", 1, "may lack the records from plain/0@2 on")
 }
 
 func TestRestoreHidesMarkersThatBackupDoesNotDeclare(t *testing.T) {
