@@ -183,11 +183,8 @@ func (r *Records) State(off record.Offset) RecordState {
 // Full reports that no new record may be read, because too many wait for earlier ones with their keys.
 func (r *Records) Full() bool { return r.held >= HeldMax }
 
-// IsCongested reports whether most open records wait for their keys, and more than a few keys are in progress.
-func (r *Records) IsCongested() bool {
-	const fewKeys = 3
-	return len(r.keys) > fewKeys && 2*r.held > r.open.count
-}
+// IsCongested reports whether most open records wait for their keys, and several keys are in progress.
+func (r *Records) IsCongested() bool { return len(r.keys) > 1 && 2*r.held > r.open.count }
 
 // Read reports the next new record of the log, which must not be below Next, and returns whether it can be delivered now.
 // Offsets that were passed over hold no records. key is a hash of the record's key; 0: it has none.

@@ -22,7 +22,7 @@ type recordCache struct {
 
 const (
 	// throttleTime is how long a full cache delays new records if the partition's position does not advance.
-	throttleTime = 2 * time.Second
+	throttleTime = 5 * time.Second
 	// cacheTime is how long such a partition keeps its records, which compaction may have erased meanwhile.
 	cacheTime = time.Minute
 	// refillBytes limits what a cache miss reads after the batch of its record.

@@ -36,6 +36,8 @@ func TestQueueReadsAtMostFiveTimesItsBacklog(t *testing.T) {
 		"other leaders":       {3, 3, 30, 10, 50, "order=key", "256MiB", false, false},
 		"beyond the cache":    {1, 1, 30, 100, 20, "order=key", "5MiB", false, false},
 		"two keys beyond it":  {1, 1, 20, 100, 2, "order=key", "5MiB", false, false},
+		"one key beyond it":   {1, 1, 15, 100, 1, "order=key", "5MiB", false, false},
+		"few keys, remote":    {3, 3, 100, 10, 3, "order=key", "5MiB", false, false},
 		"no room for cursors": {1, 4, 2, 400, 500, "order=key", "16MiB", false, false},
 	} {
 		t.Run(name, func(t *testing.T) { sim.Run(t, row.run) })
