@@ -273,8 +273,26 @@ func (g *groupReading) checkQueue(ctx context.Context, c *trunkline.Client) (exp
 	case !explicit && g.bounded:
 		err = shell.Usage("group %s has ack=none, so -c would lose the records that the server has sent beyond it; "+
 			"leave out -c, or use a group with ack=explicit", g.group)
+	case g.ack:
+		err = g.checkJoins(ctx, c)
 	}
 	return explicit, err == nil, err
+}
+
+// checkJoins refuses a queue whose subscription would get only live messages, because these cannot be acknowledged.
+func (g *groupReading) checkJoins(ctx context.Context, c *trunkline.Client) error {
+	pattern := g.topics[0]
+	all, err := c.Topics(ctx)
+	all = slices.DeleteFunc(all, func(t trunkline.Topic) bool { return !covers(pattern, t.Name) })
+	isJoined := func(t trunkline.Topic) bool {
+		subjects := subjectsOf(&t)
+		return subjects[0] == "" || !address.RecordsSome(subjects, pattern)
+	}
+	if err != nil || len(all) == 0 || slices.ContainsFunc(all, isJoined) {
+		return err
+	}
+	return shell.Usage("stream %s records the subject %s, so sub gets live messages and can acknowledge nothing; "+
+		"use a JetStream or Kafka worker, or give the stream other subjects", all[0].Name, pattern)
 }
 
 // readQueue prints records as a member of a queue group.
