@@ -92,7 +92,8 @@ func (b backlog) produce(w *shareWorker) (bytes int) {
 		builder.Reset(nil)
 		for j := range b.records {
 			key := fmt.Sprint(w.Partition, "/", min(random.IntN(b.keys), random.IntN(b.keys)))
-			builder.Append(&record.Record{Timestamp: time.Now().UnixMilli(), Key: []byte(key), Value: fmt.Appendf(nil, "%d %-*s", i*b.records+j, jobBytes, key)})
+			value := fmt.Appendf(nil, "%d %-*s", i*b.records+j, jobBytes, key)
+			builder.Append(&record.Record{Timestamp: time.Now().UnixMilli(), Key: []byte(key), Value: value})
 		}
 		batch := builder.Finish(0, -1)
 		if b.isPacked {

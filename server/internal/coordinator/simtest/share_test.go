@@ -101,7 +101,7 @@ func TestAcknowledgedRecordsAreNotDeliveredAgain(t *testing.T) {
 		l := s.Line()
 		scenario.Request(t, l, "SUB jobs workers 1", "+OK")
 		for _, i := range []int{0, 3, 6, 9} {
-			scenario.Expect(t, l, fmt.Sprintf("MSG jobs/0@%d 1 $JS.ACK.jobs.jobs:workers.1.%d.….%d 1", i, i+1, 9-i))
+			scenario.Expect(t, l, fmt.Sprintf("MSG jobs/0@%d 1 $JS.ACK.jobs.jobs:workers.1.%d.….%d 1", i, i+1, min(9-i, 1))) // only record 9 is pending
 			scenario.Expect(t, l, strconv.Itoa(i))
 		}
 		scenario.Request(t, s.Line(), "SEND jobs last", "+OK jobs/0@10 disk")
