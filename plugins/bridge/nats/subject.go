@@ -267,16 +267,26 @@ func (s *subjectSession) copyLocked(ctx context.Context, in *source) {
 func (s *subjectSession) submit(ctx context.Context, m *source) error {
 	topic := s.records.topicOf(m)
 	bytes := len(m.data)
-	r, _, err := s.records.prepare(ctx, s.targets, topic, m)
-	if err == nil {
-		err = produce(ctx, s.producer, topic, r, func(_ trunkline.Ack, err error) {
-			if err != nil {
-				s.handleFailure(m, err)
-				return
-			}
-			s.flow.copied(bytes)
-			s.inFlight.Add(-1)
-		})
+	done := func(_ trunkline.Ack, err error) {
+		if err != nil {
+			s.handleFailure(m, err)
+			return
+		}
+		s.flow.copied(bytes)
+		s.inFlight.Add(-1)
+	}
+	r, to, err := s.records.prepare(ctx, s.targets, topic, m)
+	switch {
+	case err != nil:
+	case to.size(r) <= to.bytesMax:
+		err = produce(ctx, s.producer, topic, r, done)
+	default:
+		_ = s.producer.Flush(ctx) // keeps the order; the outcome of each record is reported
+		err = produceAlone(ctx, s.targets.client, topic, r)
+		if err == nil || errors.Is(err, trunkline.ErrOutcomeUnknown) || errors.Is(err, trunkline.ErrMirrored) {
+			done(trunkline.Ack{}, err)
+			return nil
+		}
 	}
 	if !isPermanent(err) {
 		return err

@@ -1,15 +1,19 @@
 package nats
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/recordsize"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	plan "github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -91,7 +95,7 @@ func toRecord(m *trunkline.Message) *record.Record {
 	return r
 }
 
-// size returns the bytes that a record counts against the topic's limit, or an upper bound that is within the limit.
+// size returns the bytes of a record as it is sent, or an upper bound that is within the topic's limit.
 func (t *target) size(m *trunkline.Message) int {
 	if n := bytesBound(m); n <= t.bytesMax || t.singly {
 		return n
@@ -106,6 +110,8 @@ func (t *target) size(m *trunkline.Message) int {
 type targets struct {
 	client *trunkline.Client
 	known  map[string]*target
+	// countsAdded is set for a server of release 0.6.0 or earlier, whose limits include the headers of the bridge.
+	countsAdded bool
 }
 
 // openTargets opens the topic fixed, unless it is empty because the topics depend on the messages.
@@ -133,7 +139,9 @@ func (t *targets) admit(ctx context.Context, topic string, m *trunkline.Message)
 			return nil, err
 		}
 		t.known[topic] = to
-		if n := to.size(m); n > to.bytesMax {
+		n := to.size(m)
+		fitsAlone := !t.countsAdded && n <= to.bytesMax+recordsize.BatchExtraMax && recordsize.Copied(toRecord(m)) <= to.bytesMax
+		if n > to.bytesMax && !fitsAlone {
 			return to, permanentError{fmt.Errorf("it has %d bytes as a record, and topic %s allows %d (message.bytes, limits.payload)", n, topic, to.bytesMax)}
 		}
 	}
@@ -156,6 +164,29 @@ func (t *targets) isMissing(ctx context.Context, topic string) bool {
 func produce(ctx context.Context, p *trunkline.Producer, topic string, m *trunkline.Message, done func(trunkline.Ack, error)) error {
 	err := p.Produce(ctx, topic, m, done)
 	if err != nil && errors.Is(err, trunkline.ErrInvalid) {
+		return permanentError{err}
+	}
+	return err
+}
+
+// produceAlone stores a record that exceeds the limits of a producer only because of the bridge's headers.
+func produceAlone(ctx context.Context, c *trunkline.Client, topic string, m *trunkline.Message) error {
+	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
+	defer cancel()
+	var found answer.Located
+	if err := ask(ctx, c, "LOCATE "+topic, fmt.Appendf(nil, "%d:%s", len(m.Key), m.Key), &found); err != nil {
+		return err
+	}
+	if len(found.Partitions) != 1 {
+		return errReplaced(topic)
+	}
+	r := toRecord(m)
+	r.Timestamp = cmp.Or(m.Timestamp, time.Now()).UnixMilli()
+	var b record.Builder
+	b.Reset(nil)
+	b.Append(r)
+	_, err := c.ProduceBatches(ctx, fmt.Sprintf("%s/%d", topic, found.Partitions[0]), b.Finish(0, -1))
+	if errors.Is(err, trunkline.ErrTooLarge) || errors.Is(err, trunkline.ErrInvalid) {
 		return permanentError{err}
 	}
 	return err

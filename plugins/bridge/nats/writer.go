@@ -2,6 +2,7 @@ package nats
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -11,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	plan "github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -34,7 +36,9 @@ type writer struct {
 	work   chan struct{} // one slot; wakes run
 	room   chan struct{} // one slot; wakes add and flush
 
-	unwritten atomic.Int64 // records in both rounds
+	unwritten   atomic.Int64 // records in both rounds
+	countsAdded atomic.Bool  // the server has refused a record because of the bridge's headers
+	parts       iolock.Mutex // held while a batch is sent in parts, because a connection buffers only one batch
 
 	mu      sync.Mutex
 	pending *round // guarded by mu
@@ -67,6 +71,7 @@ type entry struct {
 type batch struct {
 	records  record.Builder
 	bytes    record.Batch // memory of records
+	bytesMax int          // only a single record can exceed it, because of the bridge's headers
 	slots    []int
 	position sequence.Position // after the batch
 }
@@ -250,6 +255,7 @@ func (w *writer) distribute(records record.Batch, entries []entry) map[lane][]*b
 		}
 		if b == nil || b.records.Size()+record.EncodedBound(&r) > min(e.bytesMax, batchBytesMax) {
 			b = w.newBatch()
+			b.bytesMax = e.bytesMax
 			lanes[to] = append(lanes[to], b)
 		}
 		b.records.Append(&r)
@@ -299,7 +305,10 @@ func (w *writer) writeLane(ctx context.Context, to lane, batches []*batch) error
 		if d.Producer != 0 {
 			sequence.SetPosition(b.bytes, d.Producer, d.positions[to.partition], b.position)
 		}
-		err := ask(ctx, w.client, request, b.bytes, nil)
+		err := w.send(ctx, request, b.bytes)
+		if len(b.bytes) > b.bytesMax && errors.Is(err, trunkline.ErrTooLarge) {
+			w.countsAdded.Store(true)
+		}
 		if err != nil {
 			return fmt.Errorf("produce to %s/%d: %w", d.topic, to.partition, err)
 		}
@@ -309,4 +318,21 @@ func (w *writer) writeLane(ctx context.Context, to lane, batches []*batch) error
 		}
 	}
 	return nil
+}
+
+// send sends a batch, in parts if it exceeds the server's max_payload.
+func (w *writer) send(ctx context.Context, request string, batch []byte) error {
+	limit := w.client.Info().MaxPayload
+	if len(batch) <= limit {
+		return ask(ctx, w.client, request, batch, nil)
+	}
+	w.parts.Lock()
+	defer w.parts.Unlock()
+	held := 0
+	for ; len(batch)-held > limit; held += limit {
+		if err := ask(ctx, w.client, fmt.Sprintf("%s part=%d", request, held), batch[held:held+limit], nil); err != nil {
+			return err
+		}
+	}
+	return ask(ctx, w.client, fmt.Sprintf("%s held=%d", request, held), batch[held:], nil)
 }

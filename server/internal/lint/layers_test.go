@@ -120,6 +120,7 @@ var layers = map[string][]string{
 	"internal/oauthflow":   {"protocol"},
 	"internal/patience":    {},
 	"internal/recordjson":  {"protocol"},
+	"internal/recordsize":  {"protocol"},
 	"internal/reopen":      {"internal/backoff"},
 	"internal/request": {
 		"protocol", "internal/access", "internal/group", "internal/request/backup",

@@ -65,7 +65,7 @@ func (r Route) placePart(ctx context.Context, addr *address.Address, m *Message)
 	}
 	staged.Partition = to.Partition.Name.ID
 	staged.BytesMax = to.log().AtomicBytesMax()
-	return staged, to.log().CheckRecord(&m.Record)
+	return staged, to.checkRecord(m)
 }
 
 // AtomicBatch is a complete atomic batch.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/trunkline-mq/trunkline/internal/recordsize"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -32,7 +33,7 @@ func (c *Client) HoldBatch(r *request.Produce) *errcode.Error {
 	if err := cmp.Or(refusal, err); err != nil {
 		return err
 	}
-	if limit := min(t.MessageBytes(), record.BatchBytesMax); len(body) > limit {
+	if limit := min(t.MessageBytes(), record.BatchBytesMax); len(body) > limit+recordsize.BatchExtraMax { // see batchLimit
 		return errcode.New(errcode.TooLarge, fmt.Sprintf("the batch exceeds the topic's limit of %d bytes", limit),
 			"send a smaller one, or raise message.bytes")
 	}

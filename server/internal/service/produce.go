@@ -7,7 +7,9 @@ import (
 	"math/rand/v2"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/recordsize"
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -40,7 +42,7 @@ func (c *Client) Produce(ctx context.Context, r *request.Produce, link handle.Li
 	if err := r.CheckPlan(t.Meta.Plan.Version); err != nil {
 		return err
 	}
-	batches, err := c.admitBatches(ctx, t, r.Batches, request.BatchRules{BytesMax: t.MessageBytes()})
+	batches, err := c.admitBatches(ctx, t, r.Batches, request.BatchRules{BytesMax: batchLimit(r.Batches, t.MessageBytes())})
 	if err != nil {
 		return err
 	}
@@ -52,6 +54,26 @@ func (c *Client) Produce(ctx context.Context, r *request.Produce, link handle.Li
 		done.Resolved(commitlog.Outcome{N: 1, Err: err})
 	}
 	return nil
+}
+
+// batchLimit returns the size limit of a client's batches. If a bridge sends one imported message alone, only the message
+// has to fit into message.bytes.
+func batchLimit(b record.Batch, messageBytes int) int {
+	if len(b) <= messageBytes {
+		return messageBytes
+	}
+	size, err := record.SizeOf(b)
+	if err != nil || size != len(b) || b.Count() != 1 || b.Codec() != record.CodecNone {
+		return messageBytes
+	}
+	var r record.Record
+	it := record.NewIterator(b)
+	_, ok := it.Next(&r)
+	isImported := ok && len(r.Headers) > 0 && string(r.Headers[len(r.Headers)-1].Key) == bridging.PathHeader
+	if isImported && recordsize.Copied(&r) <= messageBytes {
+		return messageBytes + recordsize.BatchExtraMax
+	}
+	return messageBytes
 }
 
 // produceTo finds the partition for the batches.

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/trunkline-mq/trunkline/internal/msgid"
+	"github.com/trunkline-mq/trunkline/internal/recordsize"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -47,6 +48,7 @@ type Target struct {
 	Partition  *handle.Partition
 	topic      *broker.Topic
 	conditions *commitlog.Conditions // nil: there are none
+	isTooLarge bool                  // as the client has sent it
 }
 
 // IsConditional reports whether the record may be a duplicate or fail an expectation, unlike its neighbours.
@@ -56,16 +58,27 @@ func (t Target) log() *commitlog.Partition { return (*commitlog.Partition)(t.Par
 
 // Extend adds a record to the earlier ones of done, so that they share an outcome. It returns false if it is too late for that.
 func (t Target) Extend(m *Message, done handle.Completion) bool {
-	return t.log().Extend(&m.Record, done)
+	return !t.isTooLarge && t.log().Extend(&m.Record, done)
+}
+
+// checkRecord returns why Publish would refuse a message at once, or nil.
+func (t Target) checkRecord(m *Message) *errcode.Error {
+	if t.isTooLarge {
+		return commitlog.TooLarge(t.topic.Meta.Name, t.topic.MessageBytes())
+	}
+	return t.log().CheckRecord(&m.Record)
 }
 
 // Publish queues a message at its partition, and reports whether it was queued. In both cases done gets the outcome. A
 // wait for room ends when stop is closed.
 func (t Target) Publish(stop <-chan struct{}, m *Message, done handle.Completion) bool {
 	var err *errcode.Error
-	if t.conditions != nil {
+	switch {
+	case t.isTooLarge:
+		err = t.checkRecord(m)
+	case t.conditions != nil:
 		err = t.log().PublishIf(stop, &m.Record, *t.conditions, done)
-	} else {
+	default:
 		err = t.log().Publish(stop, &m.Record, done)
 	}
 	if err != nil {
@@ -106,6 +119,8 @@ func (r Route) Place(ctx context.Context, addr *address.Address, m *Message) (to
 	}
 	t, err := r.ensureTopic(ctx, addr.Topic, addr.Partition)
 	if err == nil {
+		limit := t.MessageBytes()
+		to.isTooLarge = recordsize.Total(rec) > limit && recordsize.Published(rec) > limit // before admit adds headers
 		err = r.admit(t, subject, m)
 	}
 	if err == nil && t.Set.Stream.Config.Schedules {

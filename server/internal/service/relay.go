@@ -40,6 +40,7 @@ func (c *Client) Relay(ctx context.Context, origin *broker.Topic, m *Message, do
 	if refusal != nil {
 		return refusal.Err
 	}
+	to.isTooLarge = false // the partition checks the size without the server's headers
 	to.Publish(ctx.Done(), m, done)
 	return nil
 }

@@ -82,7 +82,7 @@ func (s *Staged) Publish(ctx context.Context, r Route, addr *address.Address, m 
 		return nil, refusal.Err
 	}
 	t, err := s.addTopic(to.topic)
-	if err := cmp.Or(err, to.log().CheckRecord(&m.Record)); err != nil {
+	if err := cmp.Or(err, to.checkRecord(m)); err != nil {
 		return nil, err
 	}
 	t.usesPlan = t.usesPlan || addr.Partition == partition.None && m.Record.Key != nil

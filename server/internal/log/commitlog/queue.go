@@ -62,12 +62,16 @@ func (q *writeQueue) extend(r *record.Record, completion Completion) bool {
 	return true
 }
 
+// TooLarge returns the error for a record that exceeds the message.bytes of its topic.
+func TooLarge(topic string, limit int) *errcode.Error {
+	return errcode.New(errcode.TooLarge, fmt.Sprintf("record exceeds the topic's message.bytes of %d", limit),
+		fmt.Sprintf("send a smaller record, or raise the limit with TOPIC ALTER %s message.bytes=<size>", topic))
+}
+
 // checkRecord checks r against the settings. c may be nil.
 func (q *writeQueue) checkRecord(r *record.Record, c *Conditions) *errcode.Error {
 	if q.cfg.settings().tooLarge(r) && !c.isLeadersOwn() {
-		return errcode.New(errcode.TooLarge,
-			fmt.Sprintf("record exceeds the topic's message.bytes of %d", q.cfg.settings().MessageBytes),
-			fmt.Sprintf("send a smaller record, or raise the limit with TOPIC ALTER %s message.bytes=<size>", q.cfg.name.Topic))
+		return TooLarge(q.cfg.name.Topic, q.cfg.settings().MessageBytes)
 	}
 	if q.cfg.settings().lacksKey(r) {
 		return setting.KeyRequired(q.cfg.name.Topic)

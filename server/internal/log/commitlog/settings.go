@@ -5,11 +5,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/recordsize"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
@@ -142,19 +142,8 @@ func (s *Settings) mayRefuse() bool {
 
 func (s *Settings) lacksKey(r *record.Record) bool { return r.Key == nil && s.KeyRequired }
 
-// tooLarge reports whether key, value and headers of r together exceed the topic's limit. The subject that a topic
-// records does not count.
-func (s *Settings) tooLarge(r *record.Record) bool { return MessageBytes(r) > s.MessageBytes }
-
-// MessageBytes returns the size of a record that counts for Settings.MessageBytes.
-func MessageBytes(r *record.Record) int {
-	if len(r.Headers) > 0 {
-		_, plain := jetstream.CutSubject(r)
-		r = &plain
-	}
-	n := len(r.Key) + len(r.Value)
-	for i := range r.Headers {
-		n += len(r.Headers[i].Key) + len(r.Headers[i].Value)
-	}
-	return n
+// tooLarge reports whether r exceeds the topic's limit without the server's headers. The service has a stricter rule for
+// the records of clients.
+func (s *Settings) tooLarge(r *record.Record) bool {
+	return recordsize.Total(r) > s.MessageBytes && recordsize.Copied(r) > s.MessageBytes
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/recordsize"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -251,10 +252,10 @@ func endEarly(reader *cursor.Cursor, b *batch, at record.Offset, err error) erro
 	return nil
 }
 
-// admit returns why a record cannot be added to a batch, or nil. The header of the source does not count for its size.
+// admit returns why a record cannot be added to a batch, or nil.
 func (c *copier) admit(b *batch, original, copied *record.Record, off record.Offset) error {
 	t := c.source.stream.topic.Current()
-	if commitlog.MessageBytes(original) > t.MessageBytes() {
+	if recordsize.Copied(original) > t.MessageBytes() {
 		return errcode.New(errcode.TooLarge, fmt.Sprintf("%s@%d exceeds the stream's limit of %d bytes", c.from.Address(), off, t.MessageBytes()),
 			"raise max_msg_size, or delete that message")
 	}

@@ -207,6 +207,7 @@ func TestImportGivesUpUnstorableMessages(t *testing.T) {
 			h.stream("IN", "in.*")
 			c := h.dial()
 			harness.Eventually(t, "the bridge runs", func() bool { return h.isRunning(c) })
+			h.command(c, "TOPIC CREATE t message.bytes=1048575")
 			large := bytes.Repeat([]byte("0123456789abcdef"), 1<<16)
 			for _, m := range []*nats.Msg{
 				{Subject: "in.t", Data: []byte("0"), Header: nats.Header{"Nats-Expected-Stream": {"IN"}, "Timestamp": {"noon"}}},
@@ -232,6 +233,30 @@ func TestImportGivesUpUnstorableMessages(t *testing.T) {
 			if out, _ := harness.NewConsole(t, h.trunkline.Client).Run(t,
 				"trunkline doctor --http -"); !strings.Contains(out, "dead letters in "+deadLetters+": 3") {
 				t.Errorf("doctor says\n%s", out)
+			}
+		})
+	}
+}
+
+func TestHeadersOfAnImportDoNotCountAgainstTheLimits(t *testing.T) {
+	t.Parallel()
+	for name, source := range map[string]string{"stream": "stream: IN", "core": "subject: in"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			h := start(t, "import:\n  - {"+source+", to: t}")
+			h.stream("IN", "in")
+			c := h.dial()
+			harness.Eventually(t, "the bridge runs", func() bool { return h.isRunning(c) })
+			sizes := []int{1, 1 << 20, 2}
+			for _, size := range sizes {
+				if _, err := h.js.Publish(t.Context(), "in", make([]byte, size)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			for i, r := range h.read(c, "t", len(sizes)) {
+				if len(r.Value) != sizes[i] {
+					t.Errorf("record %d has %d bytes, want %d", i, len(r.Value), sizes[i])
+				}
 			}
 		})
 	}
