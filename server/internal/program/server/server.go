@@ -155,6 +155,7 @@ func (s *Server) Reload(next config.Reading) {
 func (s *Server) Retire(ctx context.Context) error {
 	s.health.isNot("shutting down: clients are asked to reconnect elsewhere")
 	s.handOver(ctx)
+	s.service.Sources().Resume() // some streams have no other replica
 	err := closeListener(s.opt.Listeners.Clients)
 	times := s.cfg.Limits.LameDuck
 	s.log.Info("draining: clients are asked to reconnect to other servers", "grace", times.Grace.String(), "spread", times.Spread.String())
@@ -176,6 +177,7 @@ func (s *Server) Close(ctx context.Context) error {
 // handOver makes other brokers the leaders, while clients are still served. A broker that was given up does not hand
 // over, because the records that it would acknowledge meanwhile are lost.
 func (s *Server) handOver(ctx context.Context) {
+	s.service.Sources().Pause(ctx)
 	if s.node != nil && !s.node.IsGivenUp() {
 		s.groups.SaveDeliveries()
 		s.node.Replicas().Leave(ctx)

@@ -32,6 +32,8 @@ const (
 	scanMax = 1 << 16
 	// passedEvery is how often a copier stores that it has passed records without copying one.
 	passedEvery = time.Minute
+	// lastPassedTime limits how long a copier that ends tries to store this.
+	lastPassedTime = time.Second
 	// recheckEvery is how often an idle copier checks its rights and its origin.
 	recheckEvery = 5 * time.Second
 )
@@ -105,22 +107,29 @@ func (c *copier) attempt(ctx context.Context) error {
 	}
 	reader.Advance(record.Offset(c.next.Load()))
 	defer reader.Release()
+	limit := record.Offset(c.flow.Import.Floor + sequence.CountMax)
+	err = c.copyBelow(ctx, &reader, limit, int32(min(recordsMax, scanMax)))
+	if next := record.Offset(c.next.Load()); err == nil && next >= limit {
+		return c.replaceFlow(ctx, *c.flow.Source, next)
+	}
+	c.storeLastPassed(ctx)
+	return err
+}
+
+// copyBelow copies until it reaches limit, fails or has to find its position again, or until ctx ends.
+func (c *copier) copyBelow(ctx context.Context, reader *cursor.Cursor, limit record.Offset, recordsMax int32) error {
 	c.isResuming = true
-	for passed := time.Now(); ctx.Err() == nil; {
-		limit := record.Offset(c.flow.Import.Floor + sequence.CountMax)
-		if reader.Offset() >= limit {
-			return c.replaceFlow(ctx, *c.flow.Source, reader.Offset())
-		}
-		err := c.step(ctx, &reader, limit, int32(min(recordsMax, scanMax)))
+	for passed := time.Now(); ctx.Err() == nil && reader.Offset() < limit; {
+		err := c.step(ctx, reader, limit, recordsMax)
 		if errors.Is(err, errRestart) {
 			return nil
 		}
-		if err == nil && time.Since(passed) >= passedEvery {
+		if err == nil && c.isPassedDue(time.Since(passed)) {
 			err = c.storePassed(ctx, reader.Offset())
 			passed = time.Now()
 		}
 		if err == nil && !reader.IsBehind() {
-			err = c.await(ctx, &reader)
+			err = c.await(ctx, reader)
 		}
 		if err != nil {
 			return err
@@ -338,6 +347,27 @@ func (c *copier) noteDeletion(ctx context.Context) {
 		c.source.stream.runner.log.Warn("the origin of a source was deleted before all its messages were copied",
 			"stream", c.source.to.Name.Topic, "origin", c.from.Address(), "from", state.Gap.From, "to", state.Gap.To, "err", err)
 	}
+}
+
+// isPassedDue reports whether storePassed should run again. It runs more often while a crash would cause a false gap.
+func (c *copier) isPassedDue(elapsed time.Duration) bool {
+	if elapsed < recheckEvery {
+		return false
+	}
+	deleted := c.gapIn(max(c.written, c.flow.Source.Passed.To), record.Offset(c.next.Load()))
+	return elapsed >= passedEvery || deleted.From < deleted.To
+}
+
+// storeLastPassed is storePassed at the end of an attempt, even if ctx has ended. A former leader stores nothing, because
+// it could overwrite the state of its successor.
+func (c *copier) storeLastPassed(ctx context.Context) {
+	now := c.source.to.Leadership()
+	if !now.Leads || now.Since != c.source.epoch || inactive(c.source.stream.topic.Current()) != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastPassedTime)
+	defer cancel()
+	_ = c.storePassed(ctx, record.Offset(c.next.Load())) // after a failure, the records are read again
 }
 
 // storePassed keeps a restart from reading the records below next again, and from reporting their deletion as a gap.

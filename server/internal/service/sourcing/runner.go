@@ -17,20 +17,22 @@ import (
 
 // Runner runs the sources of the streams that this broker leads. It is safe for concurrent use.
 type Runner struct {
-	broker *broker.Broker
-	log    *slog.Logger
-	cycles atomic.Pointer[knownCycles]
-	closed chan struct{} // closed when the context of Run has ended
+	broker  *broker.Broker
+	log     *slog.Logger
+	cycles  atomic.Pointer[knownCycles]
+	closed  chan struct{} // closed when the context of Run has ended
+	resumed chan struct{} // one element: a pause has ended
 
 	searching sync.Mutex // held during a search for cycles
 
-	mu      sync.Mutex
-	streams map[string]*stream // by topic id
+	mu       sync.Mutex
+	streams  map[string]*stream // by topic id
+	isPaused bool
 }
 
 // NewRunner returns a Runner that works while Run runs.
 func NewRunner(b *broker.Broker, log *slog.Logger) *Runner {
-	r := &Runner{broker: b, log: log, closed: make(chan struct{})}
+	r := &Runner{broker: b, log: log, closed: make(chan struct{}), resumed: make(chan struct{}, 1)}
 	b.Peers().Calls().Register(callStatus.Handler(r.ownStatus))
 	return r
 }
@@ -49,6 +51,7 @@ func (r *Runner) Run(ctx context.Context) {
 		_ = backoff.Sleep(ctx, scanPause) // the select ends the loop
 		select {
 		case <-changed:
+		case <-r.resumed:
 		case <-ctx.Done():
 			return
 		}
@@ -60,6 +63,9 @@ func (r *Runner) scan(ctx context.Context, tasks *sync.WaitGroup) {
 	topics := r.broker.Topics().All()
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if r.isPaused {
+		return
+	}
 	before := r.streams
 	r.streams = make(map[string]*stream)
 	for _, t := range topics {
@@ -67,7 +73,7 @@ func (r *Runner) scan(ctx context.Context, tasks *sync.WaitGroup) {
 			continue
 		}
 		s := before[t.Meta.ID]
-		if s == nil || !bytes.Equal(s.topic.Meta.Stream, t.Meta.Stream) {
+		if s == nil || s.wasPaused || !bytes.Equal(s.topic.Meta.Stream, t.Meta.Stream) {
 			earlier := s
 			s = newStream(r, t)
 			own, cancel := context.WithCancel(ctx)
@@ -80,6 +86,37 @@ func (r *Runner) scan(ctx context.Context, tasks *sync.WaitGroup) {
 		if r.streams[id] != s {
 			s.cancel()
 		}
+	}
+}
+
+// Pause ends all sources until Resume, so that they store their state before this broker hands its partitions over.
+func (r *Runner) Pause(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, lastPassedTime)
+	defer cancel()
+	r.mu.Lock()
+	r.isPaused = true
+	streams := r.streams
+	for _, s := range streams {
+		s.wasPaused = true
+		s.cancel()
+	}
+	r.mu.Unlock()
+	for _, s := range streams {
+		select {
+		case <-s.done:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// Resume starts the sources of the streams that this broker still leads.
+func (r *Runner) Resume() {
+	r.mu.Lock()
+	r.isPaused = false
+	r.mu.Unlock()
+	select {
+	case r.resumed <- struct{}{}:
+	default:
 	}
 }
 

@@ -29,6 +29,8 @@ type stream struct {
 	done   chan struct{}             // closed when it writes no more
 	term   atomic.Pointer[[]*source] // nil: this broker does not run them
 
+	wasPaused bool // it must be replaced; guarded by Runner.mu
+
 	storing iolock.Mutex // held while changes are stored
 	mu      sync.Mutex
 	pending *flowChanges // nil: no change waits

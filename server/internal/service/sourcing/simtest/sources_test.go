@@ -243,6 +243,11 @@ func TestDeletedMessagesThatASourceHasPassedAreNoGap(t *testing.T) {
 		scenario.API(t, s, "STREAM.PURGE.A", "")
 		s.Kill()
 		s.Start()
+		send(t, s, "a.y", "5 6")
+		scenario.AwaitStream(t, s, "B", `"lag":0,`)
+		scenario.API(t, s, "STREAM.PURGE.A", "")
+		s.Stop()
+		s.Start()
 		send(t, s, "a.x", "4")
 		scenario.AwaitSourced(t, s, "B", "1 4")
 		if got := scenario.API(t, s, "STREAM.INFO.B", ""); strings.Contains(got, "missed") {
