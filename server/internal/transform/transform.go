@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -50,16 +51,47 @@ func (t *Transform) Pattern() string {
 	}
 	var tokens []string
 	for _, s := range t.steps {
-		switch s.function {
-		case literal:
+		switch {
+		case s.function == literal:
 			tokens = append(tokens, string(s.text))
-		case wildcard, partition, random, left, right:
+		case s.yieldsOneToken():
 			tokens = append(tokens, "*")
 		default: // the number of tokens varies
 			return strings.Join(append(tokens, ">"), ".")
 		}
 	}
 	return strings.Join(tokens, ".")
+}
+
+// PatternFor works like Pattern for the subjects of a pattern that the source covers. It keeps the known tokens.
+func (t *Transform) PatternFor(pattern string) string {
+	if t.steps == nil {
+		return pattern
+	}
+	subject := []byte(pattern)
+	isOpen := func(position int) bool { return address.HasWildcard(tokenAt(subject, position)) }
+	var tokens []string
+	for _, s := range t.steps {
+		hashesOpen := s.function == partition && len(s.positions) == 0 && address.HasWildcard(subject)
+		isKnown := s.function != random && !hashesOpen && !slices.ContainsFunc(s.positions, isOpen)
+		switch {
+		case isKnown, s.function == rest:
+			tokens = append(tokens, string(s.append(nil, subject)))
+		case s.yieldsOneToken():
+			tokens = append(tokens, "*")
+		default:
+			return strings.Join(append(tokens, ">"), ".")
+		}
+	}
+	return strings.Join(tokens, ".")
+}
+
+func (s *step) yieldsOneToken() bool {
+	switch s.function {
+	case wildcard, partition, random, left, right:
+		return true
+	}
+	return false
 }
 
 // Append appends the new subject to dst. It returns dst unchanged if the subject does not match the source. As in NATS, a

@@ -7,6 +7,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/transform"
 )
@@ -46,10 +47,10 @@ type edge struct {
 	from      string
 	to        *Node
 	filter    string
-	result    string // pattern of the new subjects; empty: they stay
-	accepted  string // the subjects that reach the other topic
-	holder    string // the stream whose configuration has the edge
-	sourceKey string // empty: it is republishing
+	transform *transform.Transform // nil: the subjects stay
+	accepted  string               // the subjects that reach the other topic
+	holder    string               // the stream whose configuration has the edge
+	sourceKey string               // empty: it is republishing
 }
 
 // NewGraph keeps the nodes.
@@ -57,7 +58,7 @@ func NewGraph(nodes []Node) *Graph {
 	g := &Graph{byOrigin: make(map[string][]*edge)}
 	add := func(e edge, t setting.Transform) {
 		e.filter = cmp.Or(t.Source, ">")
-		e.result = renamedTo(t)
+		e.transform = compile(t)
 		g.byOrigin[e.from] = append(g.byOrigin[e.from], &e)
 	}
 	for i, n := range nodes {
@@ -90,33 +91,47 @@ func NewGraph(nodes []Node) *Graph {
 	return g
 }
 
-// renamedTo returns a pattern for the results of a transform, or "" if it changes no subject.
-func renamedTo(t setting.Transform) string {
-	compiled, err := transform.New(t.Source, t.Destination)
-	isIdentity := t.Destination == "" || t.Destination == cmp.Or(t.Source, ">")
-	if err != nil || isIdentity {
-		return ""
+// compile returns nil for a transform that changes no subject.
+func compile(t setting.Transform) *transform.Transform {
+	if t.Destination == "" || t.Destination == cmp.Or(t.Source, ">") {
+		return nil
 	}
-	return compiled.Pattern()
+	compiled, _ := transform.New(t.Source, t.Destination) // an invalid transform is never applied
+	return compiled
 }
 
-// pass returns patterns for the subjects under which the edge stores the messages that match a pattern.
-func (e *edge) pass(pattern string) []string {
-	pattern, ok := intersect(pattern, e.filter)
-	if ok {
-		pattern, ok = intersect(cmp.Or(e.result, pattern), e.accepted)
+// renamedTo returns a pattern for the results of a transform, or "" if it changes no subject.
+func renamedTo(t setting.Transform) string {
+	if compiled := compile(t); compiled != nil {
+		return compiled.Pattern()
 	}
-	own := e.to.Transform
-	renamed := renamedTo(own)
-	switch shared, isRenamed := intersect(pattern, cmp.Or(own.Source, ">")); {
+	return ""
+}
+
+// anyResult ignores the input of a transform, so that a search meets only a few different patterns.
+func anyResult(t *transform.Transform, _ string) string { return t.Pattern() }
+
+// pass returns patterns for the subjects under which the edge stores the messages that match a pattern.
+func (e *edge) pass(pattern string, resultOf func(*transform.Transform, string) string) []string {
+	pattern, ok := intersect(pattern, e.filter)
+	if !ok {
+		return nil
+	}
+	if e.transform != nil {
+		pattern = resultOf(e.transform, pattern)
+	}
+	pattern, ok = intersect(pattern, e.accepted)
+	own := compile(e.to.Transform)
+	shared, isRenamed := intersect(pattern, cmp.Or(e.to.Transform.Source, ">"))
+	switch {
 	case !ok:
 		return nil
-	case renamed == "" || !isRenamed:
+	case own == nil || !isRenamed:
 		return []string{pattern}
 	case shared == pattern:
-		return []string{renamed}
+		return []string{resultOf(own, shared)}
 	}
-	return []string{pattern, renamed}
+	return []string{pattern, resultOf(own, shared)}
 }
 
 // intersect returns the pattern of the subjects that match both patterns.
@@ -153,10 +168,10 @@ func (g *Graph) cycleOf(first *edge) []string {
 	var follow func(at step, path []string) []string
 	follow = func(at step, path []string) []string {
 		path = append(path, at.edge.to.Name)
-		for _, pattern := range at.edge.pass(at.pattern) {
+		for _, pattern := range at.edge.pass(at.pattern, anyResult) {
 			for _, e := range g.byOrigin[at.edge.to.Name] {
 				next := step{e, pattern}
-				if e == first && e.pass(pattern) != nil {
+				if e == first && e.pass(pattern, anyResult) != nil {
 					return path
 				}
 				if seen[next] {
@@ -173,6 +188,34 @@ func (g *Graph) cycleOf(first *edge) []string {
 	return follow(step{first, ">"}, []string{first.from})
 }
 
+// The limits of isFinite. A flow that exceeds them counts as a cycle.
+const (
+	hopsMax  = 64
+	stepsMax = 4096
+)
+
+// isFinite reports whether all messages that pass an edge stop being copied. Unlike cycleOf, it follows the tokens that
+// transforms keep, so a message may pass the edge again under another subject.
+func (g *Graph) isFinite(first *edge) bool {
+	steps := 0
+	var ends func(at *edge, pattern string, hops int) bool
+	ends = func(at *edge, pattern string, hops int) bool {
+		for _, stored := range at.pass(pattern, (*transform.Transform).PatternFor) {
+			steps++
+			if hops == hopsMax || steps > stepsMax || !jetstream.IsSubject([]byte(stored)) {
+				return false
+			}
+			for _, e := range g.byOrigin[at.to.Name] {
+				if !ends(e, stored, hops+1) {
+					return false
+				}
+			}
+		}
+		return true
+	}
+	return ends(first, ">", 0)
+}
+
 // Cycle is a way on which messages would be copied forever.
 type Cycle struct {
 	Holder    string // the stream whose configuration has the first step
@@ -184,7 +227,7 @@ type Cycle struct {
 func (g *Graph) Cycles() (all []Cycle) {
 	for _, edges := range g.byOrigin {
 		for _, e := range edges {
-			if topics := g.cycleOf(e); topics != nil {
+			if topics := g.cycleOf(e); topics != nil && !g.isFinite(e) {
 				all = append(all, Cycle{e.holder, e.sourceKey, topics})
 			}
 		}

@@ -30,7 +30,14 @@ func TestCyclesFollowSubjects(t *testing.T) {
 		"republishing":        {[]Node{republishing("A", "a.*", "b.$1"), republishing("B", "b.*", "a.$1")}, 2},
 		"through a topic": {[]Node{{Name: "t", Subjects: []string{"t"}},
 			{Name: "A", Sources: []setting.Source{{Name: "t"}}, Republish: setting.Republish{Source: "t", Destination: "t"}}}, 2},
-		"republishing ends": {[]Node{republishing("A", "a.*", "b.$1"), republishing("B", "b.*", "c.$1")}, 0},
+		"second lap ends":    {[]Node{republishing("A", "a.*", "b.$1"), republishing("B", "b.failed", "a.retry")}, 0},
+		"second lap repeats": {[]Node{republishing("A", "a.*", "b.$1"), republishing("B", "b.failed", "a.failed")}, 2},
+		"known rest":         {[]Node{from("A", "B", "b.x.>", "a.y.>"), from("B", "A", "a.>", "b.>")}, 0},
+		"known function":     {[]Node{from("A", "B", "b.x", "a.yx"), from("B", "A", "a.*", "b.{{left(1,1)}}")}, 0},
+		"random token":       {[]Node{from("A", "B", "b.1", "a.x"), from("B", "A", "a.*", "b.{{random(2)}}")}, 2},
+		"swapped tokens":     {[]Node{from("A", "A", "*.*", "$2.$1")}, 1},
+		"growing subject":    {[]Node{from("A", "A", "a.>", "a.x.>")}, 1},
+		"republishing ends":  {[]Node{republishing("A", "a.*", "b.$1"), republishing("B", "b.*", "c.$1")}, 0},
 	} {
 		if got := NewGraph(c.nodes).Cycles(); len(got) != c.want {
 			t.Errorf("%s: got %v", name, got)
