@@ -10,8 +10,10 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/ageclock"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // The calls that this package answers.
@@ -46,6 +48,8 @@ var (
 	callSeeToken = call.New[ownerArgs, string](call.Broker, "see_token")
 	// callLinks makes the asked broker read and apply the links. It returns the number of changes that it has admitted and not ended.
 	callLinks = call.New[call.NoArgs, int64](call.Broker, "links")
+	// callFollowers is Peers.Followers.
+	callFollowers = call.New[catalog.PartID, map[int32]replica.FollowerStatus](call.Broker, "followers")
 	// callSyncTier is Attachments.SyncOwn.
 	callSyncTier = call.New[tiercatalog.SyncArgs, tiercatalog.SyncResult](call.Broker, "sync_tier")
 
@@ -132,6 +136,9 @@ func (b *Broker) registerCalls() {
 			return b.tiering.SeeToken(ctx, a.Owner), nil
 		}),
 		callLinks.Handler(func(ctx context.Context, _ call.NoArgs) (int64, error) { return b.links.reload(ctx) }),
+		callFollowers.Handler(func(ctx context.Context, id catalog.PartID) (map[int32]replica.FollowerStatus, error) {
+			return b.peers.Followers(ctx, b.ID(), id), nil
+		}),
 		callSyncTier.Handler(b.Attachments().SyncOwn),
 		callClock.Handler(func(context.Context, call.NoArgs) (ageclock.Reading, error) {
 			return b.opt.Clock.Reading(), nil

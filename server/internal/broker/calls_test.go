@@ -5,8 +5,10 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call/calltest"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 func TestCallsKeepTheirReleasedJSON(t *testing.T) {
@@ -27,6 +29,7 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callSeeToken, ownerArgs{"o"}, `{"name":"see_token","topic":"","owner":"o"}`)
 	calltest.Command(t, callSyncTier, tiercatalog.SyncArgs{TopicID: "t", Partition: 1, Tier: tiercatalog.AttachedTo("i")},
 		`{"name":"sync_tier","topic":"","topic_id":"t","partition":1,"tier":{"id":"i","attached":true}}`)
+	calltest.Command(t, callFollowers, catalog.PartID{TopicID: "t"}, `{"name":"followers","topic":"","topic_id":"t","partition":0}`)
 	calltest.Command(t, callLinks, call.NoArgs{}, `{"name":"links","topic":""}`)
 	calltest.Command(t, callClock, call.NoArgs{}, `{"name":"clock","topic":""}`)
 	calltest.Command(t, callHealth, call.NoArgs{}, `{"name":"health","topic":""}`)
@@ -38,6 +41,7 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 
 	calltest.Result(t, callMake, nil, ``)
 	calltest.Result(t, callStart, nil, ``)
+	calltest.Result(t, callFollowers, map[int32]replica.FollowerStatus{2: {}}, `{"2":{"current":false,"lag":0,"silence":0}}`)
 	calltest.Result(t, callLinks, 2, `2`)
 	calltest.Result(t, callRecent, [][]byte{[]byte("k")}, `["aw=="]`)
 	calltest.Result(t, callHealth, Health{}, `{"problems":null,"lagging":null}`)

@@ -180,7 +180,7 @@ func (c *conn) flushAcks() {
 func (c *conn) groupsAway(subject, reply []byte, err *errcode.Error) {
 	switch {
 	case len(reply) == 0 || jetstream.IsAck(subject):
-	case jsapi.IsNext(subject):
+	case jsapi.IsNext(subject), jsapi.IsGet(subject): // libraries would take JSON for a message
 		c.replyNoResponders(subject, reply)
 	default:
 		c.refuseReply(reply, jetstream.Refuse(err))

@@ -43,8 +43,7 @@ func (s *Service) describeLogs(ctx context.Context, t *broker.Topic) (StreamInfo
 	if fault != nil {
 		return info, fault
 	}
-	leader, _ := t.Leader(0)
-	info.Cluster = s.role.ledBy(leader)
+	info.Cluster = s.clusterOf(ctx, t)
 	state := &info.State
 	var peeker cursor.Peeker
 	for i, p := range all {
