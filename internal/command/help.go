@@ -77,6 +77,7 @@ var helpTexts = []struct {
 		"  Repeat it with a fresh token of your identity provider before the old token expires.\n  AUTH alice correct horse"},
 	{line.Providers, "lists the identity providers at which you can log in with a browser. It also works before AUTH.\n  PROVIDERS"},
 	{line.User, "adds, shows, changes and deletes users. Passwords and identities are percent-encoded.\n" +
+		"  OWNED lists what the server does with the rights of a user.\n" +
 		"  TEST shows which user a token selects, or which check it fails.\n  USER ADD root admin=true password=correct%20horse\n" +
 		"  USER ADD shop token=true bytes_in=1MiB connections=10\n  USER LIST\n  USER INFO                      (the user of this connection)"},
 	{line.ACL, "adds, shows, tests and deletes the rules that allow or deny what users do.\n  ACL ADD shop produce,consume topic:orders.>\n" +

@@ -37,6 +37,12 @@ func (c subcommand) parseUser() (request.Admin, *errcode.Error) {
 		}
 		name, err := c.name()
 		return request.UserInfo{Name: name}, err
+	case "OWNED":
+		if len(c.args) == 0 {
+			return request.ListOwned{}, nil
+		}
+		name, err := c.name()
+		return request.ListOwned{User: name}, err
 	case "DELETE":
 		name, err := c.name()
 		return request.DeleteUser{Name: name}, err

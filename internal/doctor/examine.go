@@ -83,6 +83,7 @@ func (e *examination) checks() []namedCheck {
 		{"transactions", d.transactions},
 		{"bridges", d.bridges},
 		{"mirrors", d.mirrors},
+		{"owners", d.owners},
 		{"schemas", d.schemas},
 		{"providers", d.providers},
 	}

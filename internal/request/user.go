@@ -18,8 +18,13 @@ type (
 	}
 	// DeleteUser deletes a user and its rules.
 	DeleteUser struct {
-		Returns[Name]
+		Returns[answer.DeletedUser]
 		Name string
+	}
+	// ListOwned asks what the server does with the rights of a user. An empty name asks for the work that lacks these rights.
+	ListOwned struct {
+		Returns[answer.Ownership]
+		User string
 	}
 	// ListRules asks for the rules of a user. An empty name means all.
 	ListRules struct {

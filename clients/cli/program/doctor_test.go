@@ -115,5 +115,5 @@ var noPlugins = "> PLUGIN LIST\n" + data(`{"plugins":[]}`)
 
 // noTransactionsOrBridges ends the script of a server for trunkline doctor.
 var noTransactionsOrBridges = "> TXN LIST\n" + data(`{"transactions":[]}`) + "> BRIDGE LIST\n" + data(`{"bridges":[]}`) +
-	"> MIRROR LIST\n" + data(`{"mirrors":[]}`) + "> CLUSTER SCHEMAS\n" + data(`{"configured":false}`) +
+	"> MIRROR LIST\n" + data(`{"mirrors":[]}`) + "> USER OWNED\n" + data(`{}`) + "> CLUSTER SCHEMAS\n" + data(`{"configured":false}`) +
 	"> CLUSTER PROVIDERS\n" + data(`{"has_users":false}`)

@@ -3,6 +3,8 @@ package usercmd
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -13,7 +15,9 @@ import (
 	"github.com/spf13/cobra"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
 // UserCommands returns the commands of trunkline user.
@@ -130,6 +134,13 @@ func (s *Shell) removeCommand() *cobra.Command {
 	}
 	yes := cmd.Flags().Bool("yes", false, "do not ask for confirmation")
 	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+		deleted := answer.DeletedUser{Name: args[0], Ownership: ownedBy(ctx, c, args[0])}
+		for _, w := range deleted.Owned {
+			s.Note("%s owns %s, which will stop working\n  fix: %s", args[0], w, w.Repair)
+		}
+		for _, what := range deleted.Unchecked {
+			s.Note("%s may own more; not checked: %s", args[0], what)
+		}
 		if err := s.Confirm(ctx, *yes, "Delete the user "+args[0]+" and its rules?"); err != nil {
 			return err
 		}
@@ -137,12 +148,30 @@ func (s *Shell) removeCommand() *cobra.Command {
 			return err
 		}
 		if *s.JSON {
-			return s.PrintJSON(map[string]string{"name": args[0]})
+			return s.PrintJSON(deleted)
 		}
 		_, err := fmt.Fprintf(s.Out, "deleted user %s\n", args[0])
 		return err
 	})
 	return cmd
+}
+
+// ownedBy returns what the server does with the rights of a user. It ignores a refusal, because then the server is older,
+// or refuses the deletion too.
+func ownedBy(ctx context.Context, c *trunkline.Client, user string) (all answer.Ownership) {
+	if access.CheckName(user) != nil {
+		return all
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	text, err := c.Command(ctx, "USER OWNED "+user, nil)
+	if err == nil {
+		err = json.Unmarshal(text, &all)
+	}
+	if _, isRefusal := errors.AsType[*trunkline.ServerError](err); err != nil && !isRefusal {
+		all.Unchecked = []string{"streams and groups: " + err.Error()}
+	}
+	return all
 }
 
 func (s *Shell) list(ctx context.Context, c *trunkline.Client, _ []string) error {

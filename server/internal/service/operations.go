@@ -159,7 +159,9 @@ func (a userAdmin) operationOf(r request.Admin) *operation {
 	case request.PutUser:
 		return change(r, a.putUser, checkedByHandler)
 	case request.DeleteUser:
-		return change(r, named(r.Name, a.deleteUser), checkedByHandler)
+		return change(r, a.deleteUser, checkedByHandler)
+	case request.ListOwned:
+		return query(r, a.listOwned, checkedByHandler)
 	case request.ListRules:
 		return query(r, a.listRules, checkedByHandler)
 	case request.TestToken:

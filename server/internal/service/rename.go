@@ -34,12 +34,16 @@ func (c *Client) rename(t *broker.Topic, subject []byte) ([]byte, *errcode.Error
 // authorizeRenaming requires that the stream's owner or the client may produce to all results of the transform. Otherwise the
 // permission to alter a stream would let a user write to any subject through one permitted subject.
 func (c *Client) authorizeRenaming(t *broker.Topic) *errcode.Error {
-	results := Topic(t.Transform.Pattern())
-	if c.May(Produce, results) || c.svc.Refusal(c.svc.ActingUser(t.Set.Stream.Owner), Produce, results) == nil {
+	if c.May(Produce, Topic(t.Transform.Pattern())) || c.svc.transformRefusal(t) == nil {
 		return nil
 	}
-	return c.refuse(errcode.New(errcode.NotAllowed, fmt.Sprintf("the owner of stream %s may not produce to the results of its subject transform", c.mention(t)),
-		"give the owner that permission, or update the stream as a user who has it"))
+	return c.refuse(errcode.New(errcode.NotAllowed, "the stream's owner was removed, or may not produce to the results of its subject transform",
+		"trunkline doctor shows an administrator the stream and the repair"))
+}
+
+// transformRefusal returns why the owner of a stream may not produce to the results of its transform, or nil.
+func (s *Service) transformRefusal(t *broker.Topic) *errcode.Error {
+	return s.Refusal(s.ActingUser(t.Set.Stream.Owner), Produce, Topic(t.Transform.Pattern()))
 }
 
 // isRenamed reports whether a subject can be a result of the topic's subject transform.

@@ -224,12 +224,23 @@ func setIfGiven[T any](field, value *T) {
 	}
 }
 
-// deleteUser deletes a user and its rules.
-func (a userAdmin) deleteUser(ctx context.Context, r request.DeleteUser) *errcode.Error {
-	return a.changeUser(ctx, r.Name, "", func(users *access.Set) (*access.User, *errcode.Error) {
+// deleteUser deletes a user and its rules, and returns what the user has owned.
+func (a userAdmin) deleteUser(ctx context.Context, r request.DeleteUser) (answer.DeletedUser, *errcode.Error) {
+	d := answer.DeletedUser{Name: r.Name}
+	if users := a.svc.users.Load(); users.IsAdmin(a.User()) && users.User(r.Name) != nil {
+		d.Ownership = a.svc.findOwned(ctx, r.Name)
+	}
+	err := a.changeUser(ctx, r.Name, "", func(users *access.Set) (*access.User, *errcode.Error) {
 		_, err := users.Copy(r.Name)
 		return nil, err
 	})
+	if err != nil {
+		return answer.DeletedUser{}, err
+	}
+	for _, w := range d.Owned {
+		a.svc.opt.Logger.Warn("work stops, because its owner was deleted", "user", r.Name, "work", w.String(), "repair", w.Repair)
+	}
+	return d, nil
 }
 
 // AddFirstAdmin adds an administrator if there are no users.

@@ -178,6 +178,7 @@ var rows = []row{
 	{"RESTORE MIRROR-USER 0 1\r\n{", admin, "BAD_JSON"},
 
 	{"USER INFO", login, "rules"}, {"USER INFO root", admin, "rules"}, {"USER LIST", admin, "root"},
+	{"USER OWNED root", admin, "DATA"}, {"USER OWNED", "describe cluster", "DATA"},
 	{"USER ADD new", admin, "DATA"}, {"USER ALTER new admin=false", admin, "DATA"},
 	{"ACL ADD new consume topic:>", admin, "+OK"}, {"ACL LIST", admin, "consume"}, {"ACL TEST new consume topic:a", admin, "allowed"},
 	{"ACL DELETE new consume topic:>", admin, "+OK"}, {"USER DELETE new", admin, "+OK"},

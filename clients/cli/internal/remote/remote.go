@@ -3,6 +3,7 @@ package remote
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
@@ -49,6 +50,9 @@ func send(ctx context.Context, c *trunkline.Client, r request.Admin) (any, error
 		return answer.Mirrors{Mirrors: mirrors}, err
 	case request.CheckProviders:
 		return c.CheckProviders(ctx)
+	case request.ListOwned:
+		text, err := c.Command(ctx, "USER OWNED", nil)
+		return json.RawMessage(text), err
 	case request.CheckSchemas:
 		return c.CheckSchemaRegistry(ctx)
 	case request.ListTopics:

@@ -1,8 +1,11 @@
 package text
 
 import (
+	"fmt"
+
 	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
@@ -24,9 +27,30 @@ func (c *conn) handleAdmin(cmd *line.Command) {
 	case answeredByRelay:
 	case address.Address:
 		c.reply(cmd, result.String(), err)
+	case answer.DeletedUser:
+		c.reply(cmd, describeDeletion(result), err)
 	default:
 		c.reply(cmd, result, err)
 	}
+}
+
+// deletionBytesMax keeps the answer to USER DELETE within the line limits of clients.
+const deletionBytesMax = 3000
+
+// describeDeletion returns the name of a deleted user, and a word for each thing that the user has owned.
+func describeDeletion(d answer.DeletedUser) string {
+	text := d.Name
+	for i, w := range d.Owned {
+		if len(text) > deletionBytesMax {
+			text += fmt.Sprintf(" more=%d", len(d.Owned)-i)
+			break
+		}
+		text += " " + w.Kind + "=" + w.Name
+	}
+	if len(d.Unchecked) > 0 {
+		text += fmt.Sprintf(" unchecked=%d", len(d.Unchecked))
+	}
+	return text
 }
 
 // handleHelp answers HELP and HELP <verb>.

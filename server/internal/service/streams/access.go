@@ -1,7 +1,6 @@
 package streams
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -44,8 +43,7 @@ func (s *Service) takesOver(c *service.Client, id consumerID, stored *storedCons
 
 // deliveryRefusal returns an error if a user may not have the messages of a consumer sent to a subject.
 func (s *Service) deliveryRefusal(user string, id consumerID, subject string) *errcode.Error {
-	svc := s.role.opt.Service
-	return cmp.Or(svc.Refusal(user, service.Consume, service.Topic(id.topic), id.group()), svc.Refusal(user, service.Produce, service.Topic(subject)))
+	return s.role.opt.Service.DeliveryRefusal(user, id.topic, id.group(), subject)
 }
 
 // The numbers of statuses.

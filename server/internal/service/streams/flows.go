@@ -6,10 +6,12 @@ import (
 	"encoding/json"
 	"slices"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 	"github.com/trunkline-mq/trunkline/server/internal/service/sourcing"
 )
@@ -67,13 +69,38 @@ func (s *Service) admitFlows(client *service.Client, next *storedStream, before 
 	switch {
 	case isChanged && refusal != nil:
 		return faultOf(client.Refuse(refusal))
-	case isChanged, refusal == nil && s.flowsRefusal(s.role.opt.Service.ActingUser(next.Owner), c) != nil:
+	case isChanged, refusal == nil && s.needsOwner(next):
 		next.Owner = client.Reference()
 	}
 	if !isChanged && slices.Equal(c.Subjects, before.Subjects) {
 		return nil
 	}
 	return cmp.Or(s.checkOrigins(c), s.checkCycles(c))
+}
+
+// needsOwner reports whether the owner of a stream's flows is missing, or lacks the rights for them.
+func (s *Service) needsOwner(stream *storedStream) bool {
+	owner := s.role.opt.Service.ActingUser(stream.Owner)
+	return s.broker.Users().Current().User(owner) == nil || s.flowsRefusal(owner, &stream.Config) != nil
+}
+
+// adoptFlows makes a client that declares an existing stream its owner, if an update would do so.
+func (s *Service) adoptFlows(ctx context.Context, client *service.Client, t *broker.Topic) *Fault {
+	if t.Set.Stream.Owner == "" || t.Set.Mirror != "" || !client.May(service.Alter, service.Topic(t.Meta.Name)) {
+		return nil
+	}
+	s.altering.Lock()
+	defer s.altering.Unlock()
+	next := stored(t.Current())
+	if !s.needsOwner(&next) || s.flowsRefusal(client.User(), &next.Config) != nil {
+		return nil
+	}
+	next.Owner = client.Reference()
+	err := s.coordPartition.Claim(ctx, catalog.StreamGroups(next.Config.Name))
+	if err == nil {
+		_, err = service.DoStep(ctx, client, request.AlterTopic{Name: t.Meta.Name, Stream: next.encode()})
+	}
+	return faultOf(err)
 }
 
 // checkCycles refuses a configuration with which messages would return to the stream forever.

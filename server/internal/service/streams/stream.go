@@ -160,6 +160,9 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 	case t != nil && !c.describes(t):
 		return info, false, newFault(400, codeStreamExists, "stream name already in use with a different configuration")
 	case t != nil:
+		if fault := s.adoptFlows(ctx, client, t); fault != nil {
+			return info, false, fault
+		}
 		lacksExact := s.wantsExact(&c) && t.Set.Stream.Exact != setting.Exact && !t.UsesTransactions()
 		if lacksExact && client.May(service.Alter, service.Topic(t.Meta.Name)) {
 			_ = s.makeExact(ctx, t) // an earlier version has created it; it works as before meanwhile

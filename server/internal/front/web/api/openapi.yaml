@@ -460,7 +460,7 @@ paths:
       tags: [users]
       summary: Delete a user and its rules
       responses:
-        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Named"}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/DeletedUser"}}}}
         default: {$ref: "#/components/responses/Error"}
   /v1/users/{user}/rules:
     parameters: [{$ref: "#/components/parameters/user"}]
@@ -755,6 +755,19 @@ components:
           type: array
           items: {type: object, required: [name, issuer], properties: {name: {type: string}, issuer: {type: string}}}
         new_token: {type: string}
+    DeletedUser:
+      type: object
+      required: [name]
+      properties:
+        name: {type: string}
+        owned:
+          type: array
+          description: The work that stops, because it needs the rights of this user.
+          items:
+            type: object
+            required: [kind, name, owner, repair]
+            properties: {kind: {type: string}, name: {type: string}, owner: {type: string}, repair: {type: string}, error: {type: string}}
+        unchecked: {type: array, items: {type: string}, description: "What the list may lack, and why."}
     UserChange:
       type: object
       description: Only a new user has a name here. An empty string removes a credential.

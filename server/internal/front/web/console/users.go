@@ -122,7 +122,11 @@ func (v *visit) deleteUser() *errcode.Error {
 		return err
 	}
 	id := v.client.ReferenceOf(info.Name)
-	v.set(data{"Info": info, "ID": id})
+	owned, err := ask(v, request.ListOwned{User: info.Name})
+	if err != nil {
+		return err
+	}
+	v.set(data{"Info": info, "ID": id, "Work": owned})
 	if !v.isPost() {
 		return v.show(nil)
 	}
