@@ -32,7 +32,9 @@ type StreamState struct {
 
 // describeConfig describes a stream without its state.
 func describeConfig(t *broker.Topic) StreamInfo {
-	return StreamInfo{Config: configOf(t), Created: stored(t).Created, Time: time.Now().UTC()}
+	c := configOf(t)
+	orElse(&c.Compression, "none") // the default is reported, but not stored
+	return StreamInfo{Config: c, Created: stored(t).Created, Time: time.Now().UTC()}
 }
 
 // describeLogs describes a stream without its consumers.

@@ -254,7 +254,7 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	if fault := s.admitFlows(client, &next, &before.Config); fault != nil {
 		return info, fault
 	}
-	if !namesWindow && t.Set.DuplicateWindow == 0 { // the client has sent back what it has read
+	if !namesWindow && t.Set.DuplicateWindow == 0 && len(before.Config.Sources) == 0 { // the client has sent back what it has read
 		c.Duplicates = 0
 	}
 	if c.MaxMsgSize <= 0 {

@@ -279,6 +279,9 @@ func configOf(t *broker.Topic) StreamConfig {
 	c.MaxAge, c.MaxBytes = int64(t.Set.MaxAge()), t.Set.RetentionBytes
 	if c.MaxBytes > 0 {
 		c.MaxBytes *= int64(t.Meta.Partitions)
+		if given := stream.Config.MaxBytes; given/int64(t.Meta.Partitions) == t.Set.RetentionBytes { // the division has a remainder
+			c.MaxBytes = given
+		}
 	}
 	c.Duplicates = int64(t.Set.DuplicateWindow)
 	if c.MaxMsgSize > 0 || t.Set.MessageBytes != cmp.Or(int(stream.SourceMsgSize), setting.Defaults().MessageBytes) {

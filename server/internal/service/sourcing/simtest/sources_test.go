@@ -364,3 +364,13 @@ func TestConcurrentUpdatesCloseNoCycle(t *testing.T) {
 		}
 	})
 }
+
+func TestStreamReportsItsConfigurationAsNATSDoes(t *testing.T) {
+	onServer(t, func(t *testing.T, s *testcluster.Broker) {
+		create(t, s, "P", `"max_bytes":1000000,"metadata":{"trunkline.partitions":"3"}`)
+		scenario.AwaitStream(t, s, "P", `"max_bytes":1000000,`, `"compression":"none"`)
+		create(t, s, "B", fromA)
+		update(t, s, "B", `"subjects":["b"]`)
+		scenario.AwaitStream(t, s, "B", `"duplicate_window":120000000000,`)
+	})
+}
