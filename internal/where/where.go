@@ -31,7 +31,8 @@ const (
 // operators lists the longer operators before their prefixes.
 var operators = []string{"!=", "<=", ">=", "==", "=", "<", ">", "~"}
 
-// Filter holds conditions that must all be true. An empty Filter matches everything.
+// Filter holds conditions that must all be true. An empty Filter matches everything. It collects Evidence, and so is
+// not safe for concurrent use.
 type Filter []condition
 
 // A part is where in a record the path of a condition begins.
@@ -52,6 +53,10 @@ type condition struct {
 	number   *number  // nil: the value is not a number
 	instant  *instant // nil: the value is not a time
 	hint     string   // may be empty
+
+	text      string // as the user has written it
+	isNumeral bool   // the value has no quotes, and looks like a number
+	seen      sightings
 }
 
 // Parse reads conditions.
@@ -81,6 +86,7 @@ func parseCondition(text string) (c condition, _ error) {
 	if operator == "" {
 		return c, errors.New("has no operator")
 	}
+	c.text = text
 	c.operator = operator
 	path = strings.TrimSpace(path)
 	value = strings.TrimSpace(value)
@@ -155,6 +161,7 @@ func (c *condition) setValue(text string) error {
 		return errors.New("has a value that begins with a quote, but is not a JSON string")
 	}
 	c.isQuoted = c.isQuoted || isJSON
+	c.isNumeral = !c.isQuoted && isNumeral(c.value)
 	isExact := isJSON && !strings.ContainsAny(c.operator, "<>")
 	if at, ok := parseInstant(c.value); ok && !isExact {
 		c.instant = &at
@@ -188,10 +195,15 @@ func (f Filter) reads(p part) bool {
 
 // Matches reports whether all conditions hold for a record. It uses the decoded key and value if the record has them.
 func (f Filter) Matches(r *recordjson.Record) bool {
+	isMatch := true
 	for i := range f {
-		if !f[i].holdsInRecord(r) {
-			return false
+		if c := &f[i]; isMatch || !c.isProven() {
+			c.noteRecord(r)
+			isMatch = c.holdsInRecord(r) && isMatch
 		}
+	}
+	if !isMatch {
+		return false
 	}
 	// This comes last, because most records do not match.
 	return !f.ReadsValue() || isValid(documentOf(r.Value, &r.DecodedValue))
@@ -338,6 +350,7 @@ func (c *condition) holdsFor(field gjson.Result) bool {
 	if field.Type == gjson.String {
 		text = field.Str
 	}
+	c.noteField(text, field.Type)
 	if c.operator == "~" {
 		return strings.Contains(text, c.value)
 	}

@@ -17,3 +17,14 @@ func Commands(sh *shell.Shell) []*cobra.Command {
 	cs := &commands{shell: sh}
 	return []*cobra.Command{cs.pubCommand(), cs.subCommand(), cs.getCommand(), cs.requestCommand(), cs.scheduleCommand()}
 }
+
+// warn prints doubts about a command that has not failed.
+func warn(sh *shell.Shell, messages ...string) {
+	for _, message := range messages {
+		if sh.JSON {
+			_ = shell.EncodeJSON(sh.Stderr, map[string]any{"warning": map[string]string{"message": message}}) // standard error is closed
+		} else {
+			sh.Note("trunkline: %s", message)
+		}
+	}
+}

@@ -47,9 +47,7 @@ func newSearch(sh *shell.Shell, conditions []string) (*search, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--where: %w; %s", err, where.Hint)
 	}
-	for _, hint := range filter.Hints() {
-		sh.Warn(errors.New(hint))
-	}
+	warn(sh, filter.Hints()...)
 	return &search{shell: sh, filter: filter, onTerminal: sh.IsTerminal(sh.Stderr) && sh.Env("TERM") != "dumb", reportedAt: time.Now()}, nil
 }
 
@@ -146,6 +144,7 @@ func (s *search) summary() string {
 // finish prints the summary, and fails if the registry has hidden records. isLimited says that -c has ended the search.
 func (s *search) finish(isLimited bool) error {
 	s.clear()
+	warn(s.shell, s.filter.Evidence().Hints()...)
 	if isLimited {
 		s.shell.Note("%s; stopped at the limit of -c", s.summary())
 	} else {

@@ -847,7 +847,7 @@ components:
         next: {type: string, description: Pass this value as from to read the next page., example: "0@17,1@5"}
         scanned: {type: integer, format: int64, description: Records that were scanned.}
         remaining: {type: integer, format: int64, description: Offsets between next and the end. 0 means that everything was read.}
-        warnings: {type: array, items: {$ref: "#/components/schemas/Fault"}, description: "Records that were skipped because they are corrupt, deleted, not decodable or after the start of an open transaction, and conditions that seem to have another syntax."}
+        warnings: {type: array, items: {$ref: "#/components/schemas/Fault"}, description: "Records that were skipped because they are corrupt, deleted, not decodable or after the start of an open transaction, and conditions that seem to have another syntax or had nothing to compare in this page."}
     Settings:
       type: object
       description: Settings of docs/reference/settings.md.

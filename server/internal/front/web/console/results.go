@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/where"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
 )
@@ -23,9 +24,10 @@ type searchResults struct {
 	start     records.Page // before the first record
 	begin     time.Time
 	found     int
-	scanned   int64 // by the finished reads, like the next two fields
+	scanned   int64 // by the finished reads, like the next three fields
 	gaps      []*errcode.Error
 	undecoded records.Undecoded
+	evidence  where.Evidence
 }
 
 // search runs from the newest record, unless the form has order=oldest. The parameters before and after continue it.
@@ -84,6 +86,7 @@ func (r *searchResults) add(p records.Page) {
 	r.scanned += p.Scanned
 	r.gaps = append(r.gaps, p.Warnings[:min(len(p.Warnings), gapsMax+1-len(r.gaps))]...)
 	r.undecoded.Add(p.Undecoded)
+	r.evidence.Add(p.Evidence)
 }
 
 // report sends new rows. current is the read in progress, and remaining counts the offsets that nothing has read yet.
@@ -112,6 +115,12 @@ func (r *searchResults) report(current records.Page, remaining int64, rows []row
 	}
 	for _, hint := range r.start.Hints {
 		u.Notes = append(u.Notes, "Note that "+sentence(hint.What))
+	}
+	if remaining == 0 || r.isOver() {
+		current.Evidence.Add(r.evidence)
+		for _, hint := range current.Evidence.Hints() {
+			u.Notes = append(u.Notes, "Note that "+sentence(hint))
+		}
 	}
 	r.send(u, rows)
 }

@@ -99,13 +99,21 @@ func (s search) selects(r *records.Record) bool {
 
 func (s search) matchesAny(b []byte, wanted [][]byte, matches func(b, wanted []byte) bool) bool {
 	has := func(b []byte) bool {
-		return slices.ContainsFunc(wanted, func(one []byte) bool { return matches(b, one) || matches(withLetters(b), one) })
+		return slices.ContainsFunc(wanted, func(one []byte) bool { return matches(b, one) || matches(withSlashes(withLetters(b)), one) })
 	}
 	if len(wanted) == 0 || has(b) {
 		return true
 	}
 	var compact bytes.Buffer
 	return s.hasJSON && bytes.ContainsAny(b, jsonSpace) && json.Compact(&compact, b) == nil && has(compact.Bytes())
+}
+
+// withSlashes replaces the escaped slashes that PHP writes in JSON. Without them it returns b.
+func withSlashes(b []byte) []byte {
+	if !bytes.Contains(b, []byte(`\/`)) {
+		return b
+	}
+	return bytes.ReplaceAll(b, []byte(`\/`), []byte("/"))
 }
 
 // withLetters replaces JSON's escapes of visible characters by these. Without such escapes it returns b.

@@ -92,3 +92,11 @@ type allOffers struct{}
 func (allOffers) TopicPath(string) string    { return "" }
 func (allOffers) Seek(answer.GroupInfo) bool { return true }
 func (allOffers) Read(string) bool           { return true }
+
+func TestSearchFindsEscapedSlashes(t *testing.T) {
+	var r records.Record
+	r.Value = []byte(`{"url":"https:\/\/shop"}`)
+	if !newSearch("", "https://shop").selects(&r) {
+		t.Errorf("%s is not found", r.Value)
+	}
+}

@@ -99,6 +99,7 @@ type follower struct {
 	sinceNext  int // records since the last event with Next
 	partitions map[partition.ID]*handle.Partition
 	sightings  map[words.Delay]int // consecutive checks that have found each delay
+	hinted     []string            // the hints about conditions that were sent
 
 	cancel   context.CancelCauseFunc
 	stopped  <-chan struct{}
@@ -133,7 +134,7 @@ func (f *follower) run(ctx context.Context, warnings []*errcode.Error) *errcode.
 		case w := <-f.warnings:
 			goesOn = f.warn(w)
 		case <-delays.C:
-			goesOn = f.warnOfDelays()
+			goesOn = f.warnOfDelays() && f.warnOfConditions()
 		case <-quiet.C:
 			goesOn = f.flush()
 		case <-ctx.Done():
@@ -191,6 +192,20 @@ func (f *follower) warnOfSkipped() bool {
 	warning := f.query.undecoded.Warning()
 	f.query.undecoded = Undecoded{}
 	return warning == nil || f.warn(warning)
+}
+
+// warnOfConditions reports each condition once that has had nothing to compare so far.
+func (f *follower) warnOfConditions() bool {
+	for _, w := range asWarnings(f.query.filter.Evidence().Hints()) {
+		if slices.Contains(f.hinted, w.What) {
+			continue
+		}
+		f.hinted = append(f.hinted, w.What)
+		if !f.warn(w) {
+			return false
+		}
+	}
+	return true
 }
 
 // warnOfDelays reports each lasting delay once. Short transactions are normal, and cause no warning.

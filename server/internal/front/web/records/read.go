@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/where"
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -105,7 +106,8 @@ type Page struct {
 	Remaining int64            // offsets between Next and the end of the topic; 0: everything was read
 	Warnings  []*errcode.Error // about damaged or deleted records that were skipped
 	Undecoded Undecoded
-	Hints     []*errcode.Error // about conditions that seem to have another syntax
+	Hints     []*errcode.Error // about conditions that seem to have another syntax, or had nothing to compare
+	Evidence  where.Evidence   // for the hints of a search with several pages
 	FirstTime int64            // timestamp of the first record that was looked at
 
 	extent extent
@@ -279,7 +281,7 @@ func (l *Log) newScan(ctx context.Context, client *service.Client, q Query) (*sc
 	if err != nil {
 		return nil, err
 	}
-	page := Page{Records: []*Record{}, Warnings: warnings, Hints: selector.hints}
+	page := Page{Records: []*Record{}, Warnings: warnings}
 	page.extent, err = extentOf(cursors, q.extent)
 	return &scan{selector: selector, page: page, cursors: cursors, begin: time.Now(), last: time.Now()}, err
 }
@@ -335,6 +337,8 @@ func (s *scan) endOf(cur *handle.Cursor) record.Offset {
 func (s *scan) result() Page {
 	page := s.page
 	page.Undecoded = s.undecoded
+	page.Evidence = s.filter.Evidence()
+	page.Hints = slices.Concat(s.hints, asWarnings(page.Evidence.Hints()))
 	for i := range s.cursors {
 		page.Remaining += int64(max(0, s.endOf(&s.cursors[i])-s.cursors[i].Offset()))
 	}

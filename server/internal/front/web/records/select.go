@@ -32,11 +32,14 @@ func (l *Log) newSelector(q Query) (*selector, *errcode.Error) {
 	if q.Decode && l.Schemas == nil {
 		return nil, errNoRegistry
 	}
-	s := &selector{Query: q, log: l, filter: filter}
-	for _, hint := range filter.Hints() {
-		s.hints = append(s.hints, errcode.New(errcode.BadArgs, errcode.Clean(hint), where.Hint))
+	return &selector{Query: q, log: l, filter: filter, hints: asWarnings(filter.Hints())}, nil
+}
+
+func asWarnings(hints []string) (all []*errcode.Error) {
+	for _, hint := range hints {
+		all = append(all, errcode.New(errcode.BadArgs, errcode.Clean(hint), where.Hint))
 	}
-	return s, nil
+	return all
 }
 
 // next sets current and isSelected. It returns false if there is no record below end.
