@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -63,13 +64,18 @@ type headerLine struct {
 	ValueBase64 optional[string] `json:"value_base64"`
 }
 
-// recordTime is a time in RFC 3339, which may have a blank in place of its T.
+// recordTime is a time in RFC 3339, which may have a blank in place of its T, and a zone without a colon.
 type recordTime timestamp.Milli
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (t *recordTime) UnmarshalText(text []byte) error {
-	if ms, ok := timestamp.Parse(bytes.Replace(text, []byte(" "), []byte("T"), 1)); ok {
+	withT := bytes.Replace(text, []byte(" "), []byte("T"), 1)
+	if ms, ok := timestamp.Parse(withT); ok {
 		*t = recordTime(ms)
+		return nil
+	}
+	if at, err := time.Parse("2006-01-02T15:04:05Z0700", string(withT)); err == nil {
+		*t = recordTime(at.UnixMilli())
 		return nil
 	}
 	return (*timestamp.Milli)(t).UnmarshalText(text) // for its error
@@ -120,6 +126,10 @@ func Decode(text []byte, milli int64) (m record.Record, err error) {
 	}
 	if m.Key, err = fieldBytes("key", l.Key, l.KeyBase64); err != nil {
 		return m, err
+	}
+	// A printed record never has both fields, so its user has added the null. Other programs may write null for an unused field.
+	if wasPrinted := l.Offset != nil || l.ValueDecoded != nil; wasPrinted && l.Value.present && l.Value.value == nil {
+		l.ValueBase64.value = nil
 	}
 	if m.Value, err = fieldBytes("value", l.Value, l.ValueBase64); err != nil {
 		return m, err

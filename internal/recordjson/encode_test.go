@@ -40,3 +40,18 @@ func TestDecodeRefusesTextAfterTheObject(t *testing.T) {
 		t.Errorf("the object with white space after it: %v", err)
 	}
 }
+
+func TestDecodeTakesNullInAPrintedRecordForATombstone(t *testing.T) {
+	for more, isTombstone := range map[string]bool{`"offset":1`: true, `"value_decoded":{}`: true, `"key":"k"`: false} {
+		r, err := Decode([]byte(`{"value":null,"value_base64":"/w==",`+more+`}`), 0)
+		if err != nil || (r.Value == nil) != isTombstone {
+			t.Errorf("with %s: %q, %v", more, r.Value, err)
+		}
+	}
+}
+
+func TestDecodeAcceptsAZoneWithoutColon(t *testing.T) {
+	if r, err := Decode([]byte(`{"value":"","timestamp":"1970-01-01T01:00:00.007+0100"}`), 0); err != nil || r.Timestamp != 7 {
+		t.Errorf("got %d, %v", r.Timestamp, err)
+	}
+}

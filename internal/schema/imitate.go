@@ -33,6 +33,9 @@ func (e *Encoder) IsUnchanged(text []byte, original recordjson.Decoded) bool {
 	return e.HasSchemaOf(original) && isSameJSON(original.JSON, text)
 }
 
+// IsProtobuf reports whether the schema can have several messages to choose from.
+func (e *Encoder) IsProtobuf() bool { return e.schema.format == formatProtobuf }
+
 // HasSchemaOf reports whether the encoder has the schema, the id and the Protobuf message of a decoded key or value.
 func (e *Encoder) HasSchemaOf(original recordjson.Decoded) bool {
 	if original.JSON == nil || !slices.Equal(original.Schema.Sources, e.schema.description.Sources) {

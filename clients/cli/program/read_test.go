@@ -57,7 +57,7 @@ func TestReadCommands(t *testing.T) {
 		{"pub braces many times", "pub one x{{ --count 1 --template=false", "",
 			[]string{"> PUB one 3\n> x{{\n< +OK one/1@0 disk"}, outcome{0, "one/1@0 disk\n", ""}},
 		{"pub null", "pub one --null --key k", "", []string{
-			"> HPUB one 38 38\n> NATS/1.0\n> Key: k\n> Null-Value: true\n>\n>\n< +OK one/1@0 disk",
+			"> HPUB one 38 38\n> NATS/1.0\n> Key: k\n> Null-Value: true\n>\n>\n< +OK one/1@0 disk\n" + notStored,
 		}, outcome{0, "one/1@0 disk\n", ""}},
 		{"pub binary key", "pub one x --key-base64 /w==", "", []string{
 			"> HPUB one 30 31\n> NATS/1.0\n> Key-Base64: /w==\n>\n> x\n< +OK one/1@0 disk",

@@ -138,6 +138,7 @@ var layers = map[string][]string{
 	"internal/testenv":          {},
 	"internal/setting":          {"protocol"},
 	"internal/tlsconf":          {},
+	"internal/tombstone":        {"protocol"},
 	"internal/typo":             {},
 	"internal/switchover":       {},
 	"internal/vfs":              {"internal/backoff"},
@@ -276,7 +277,7 @@ func rowAllows(row []string, pkg, imported string) bool {
 // frontMayShared is what front ends may import of the root's internal: requests, names and helpers without state.
 var frontMayShared = []string{
 	"access", "backoff", "command", "group", "iolock", "natsbucket", "oauthflow", "recordjson",
-	"request", "schema", "sequence", "setting", "switchover", "tlsconf", "where", "words",
+	"request", "schema", "sequence", "setting", "switchover", "tlsconf", "tombstone", "where", "words",
 }
 
 // bypassesService reports whether an import breaks the division between the front ends and the service.

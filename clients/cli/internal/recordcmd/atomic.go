@@ -45,6 +45,7 @@ func (cs *commands) publishAtomic(ctx context.Context, c *trunkline.Client, to s
 	cs.shell.Note("%d %s committed, %s in %v", source.count(), unit, humanize.IBytes(size), time.Since(start).Round(time.Millisecond))
 	source.placed = source.placed || source.corrects // a commit does not report the partitions
 	cs.noteInput(source)
+	source.encoding.tombstones.report(ctx, cs.shell, c)
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(committedJSON{trunkline.TransactionCommitted, source.count(), size})
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/lines"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/recordjson"
 	"github.com/trunkline-mq/trunkline/internal/schema"
 )
 
@@ -30,18 +29,20 @@ type schemaFlags struct {
 	inHeader   bool
 	registry   *schema.Registry // nil: the part is published unchanged
 	encoders   map[schema.Choice]*schema.Encoder
-	line       decodedPart        // of the current line of --records
-	hasIgnored bool               // a line of --records has this part decoded, and no schema is named
-	changed    int                // lines of --records whose part has got other bytes
-	doubt      string             // the first schema.Encoded.Doubt
-	sample     recordjson.Decoded // a recent key of the destination; may be zero
-	isUnlike   bool               // a new key has another schema than sample, or names it in another place
+	line       decodedPart     // of the current line of --records
+	hasIgnored bool            // a line of --records has this part decoded, and no schema is named
+	changed    int             // lines of --records whose part has got other bytes
+	doubt      string          // the first schema.Encoded.Doubt
+	first      *schema.Encoder // for choice, which by default has the first Protobuf message
+	recent     recentParts
+	guessed    string // a Protobuf message that was used although recent records have another message
+	isUnlike   bool   // a new key has another schema than the newest key, or names it in another place
 }
 
 func (f *schemaFlags) declare(sh *shell.Shell, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.choice.Subject, f.flag, "", "encode the JSON "+f.part+" with the schema of the registry's `SUBJECT`")
 	cmd.Flags().IntVar(&f.choice.Version, f.flag+"-version", 0, "with --"+f.flag+": use version `N` instead of the latest")
-	cmd.Flags().StringVar(&f.choice.Message, f.flag+"-message", "", "with --"+f.flag+": use the Protobuf message `NAME` instead of the first")
+	cmd.Flags().StringVar(&f.choice.Message, f.flag+"-message", "", "with --"+f.flag+": use the Protobuf message `NAME` instead of the topic's")
 	cmd.Flags().BoolVar(&f.latest, f.flag+"-latest", false, "with --"+f.flag+" and --records: use the latest version instead of each line's schema")
 	cmd.Flags().BoolVar(&f.inHeader, f.flag+"-in-header", false,
 		"with --"+f.flag+": name the schema in the header "+schema.HeaderOf(f.part)+" instead of a prefix")
@@ -74,6 +75,7 @@ func (f *schemaFlags) load(ctx context.Context) error {
 		return nil
 	}
 	encoder, err := f.registry.Encoder(ctx, f.choice)
+	f.first = encoder
 	f.encoders = map[schema.Choice]*schema.Encoder{f.choice: encoder}
 	return err
 }
@@ -161,10 +163,15 @@ func (f *schemaFlags) encode(m *trunkline.Message, data *[]byte) (err error) {
 		return nil
 	}
 	model := original
-	if original.JSON == nil {
-		model = f.sample
+	if original.JSON == nil && f.part == "key" {
+		model = f.recent.newest
 	}
-	encoded, err := encoder.EncodeLike(text, model, nil)
+	var encoded schema.Encoded
+	if f.needsMessage() && f.line.message == "" && len(f.recent.messages) > 0 && !f.line.namesSchema() {
+		encoder, encoded, err = f.encodeAsRecent(text, model)
+	} else {
+		encoded, err = encoder.EncodeLike(text, model, nil)
+	}
 	if err != nil {
 		return err
 	}
@@ -188,8 +195,16 @@ func (f *schemaFlags) encode(m *trunkline.Message, data *[]byte) (err error) {
 	return nil
 }
 
-// encoding turns the JSON of messages into the wire format of their schemas.
-type encoding struct{ key, value schemaFlags }
+// encoding turns the JSON of messages into the wire format of their schemas, and notes what the user may not have meant.
+type encoding struct {
+	key, value schemaFlags
+	tombstones tombstones
+	nulled     int // lines of --records whose null has overridden another form of the value
+
+	mayLackSchema   bool // there is a registry, but values are published as they are typed
+	topicHasSchemas bool
+	lacksSchema     bool // both apply to a value that is JSON
+}
 
 func (e *encoding) declare(sh *shell.Shell, cmd *cobra.Command) {
 	e.key = schemaFlags{flag: "key-schema", part: "key"}
@@ -201,11 +216,16 @@ func (e *encoding) declare(sh *shell.Shell, cmd *cobra.Command) {
 
 // encode does not change m, because its key may be that of the next message too.
 func (e *encoding) encode(m *trunkline.Message) (*trunkline.Message, error) {
+	e.lacksSchema = e.lacksSchema || e.mayLackSchema && e.topicHasSchemas && json.Valid(m.Value)
 	if e.key.registry == nil && e.value.registry == nil {
+		e.tombstones.note(m)
 		return m, nil
 	}
 	encoded := *m
 	err := cmp.Or(e.key.encode(&encoded, &encoded.Key), e.value.encode(&encoded, &encoded.Value))
+	if err == nil {
+		e.tombstones.note(&encoded)
+	}
 	return &encoded, err
 }
 
@@ -242,8 +262,8 @@ type decodedPart struct {
 
 func (p *decodedPart) namesSchema() bool { return p.text != nil && (p.id != 0 || p.guid != "") }
 
-// useDecoded makes the next call of encode use the decoded forms in a line of --records.
-func (e *encoding) useDecoded(line []byte) error {
+// useDecoded makes the next call of encode use the decoded forms in a line of --records, which was parsed into m.
+func (e *encoding) useDecoded(line []byte, m *trunkline.Message) error {
 	var l struct {
 		Topic        any             `json:"topic"`
 		Key          json.RawMessage `json:"key_decoded"`
@@ -251,14 +271,20 @@ func (e *encoding) useDecoded(line []byte) error {
 		KeyGUID      string          `json:"key_schema_guid"`
 		KeyMessage   string          `json:"key_message"`
 		Value        json.RawMessage `json:"value_decoded"`
+		ValueBase64  string          `json:"value_base64"`
 		ValueID      int             `json:"value_schema_id"`
 		ValueGUID    string          `json:"value_schema_guid"`
 		ValueMessage string          `json:"value_message"`
 	}
-	if bytes.Contains(line, []byte(`_decoded"`)) { // most lines need no second pass
+	if m.Value == nil || bytes.Contains(line, []byte(`_decoded"`)) { // most lines need no second pass
 		if json.Unmarshal(line, &l) != nil && (e.key.registry != nil || e.value.registry != nil) {
 			return fmt.Errorf("%w: a schema id must be a number, and a GUID must be a string", lines.ErrNoRecord)
 		}
+	}
+	if m.Value == nil && (l.Value != nil || l.ValueBase64 != "") {
+		e.nulled++
+		l.Value = nil
+		m.Headers = slices.DeleteFunc(m.Headers, func(h trunkline.Header) bool { return h.Name == schema.HeaderOf("value") })
 	}
 	topic, _ := l.Topic.(string)
 	e.key.line = decodedPart{l.Key, l.KeyID, l.KeyGUID, l.KeyMessage, schema.Part{Topic: topic}}

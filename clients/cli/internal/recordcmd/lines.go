@@ -29,7 +29,7 @@ type lineSource struct {
 	records   bool              // a line is a record in JSON
 	delimiter []byte            // separates key and value; empty: no key
 	crlf      bool              // a CR in front of an LF is no data
-	blank     int               // lines of JSON without anything in them
+	blank     int               // skipped lines without anything in them
 	returns   int               // lines that end in a CR which is data
 	placed    bool              // a line of --records names a partition other than 0, or has left partition 0 of its own topic
 	quotedTo  []byte            // the destination as a JSON string
@@ -66,7 +66,7 @@ func (s *lineSource) next() (*trunkline.Message, int, error) {
 func (s *lineSource) parse() (*trunkline.Message, int, error) {
 	skipsBlanks := s.records || s.encoding.value.registry != nil
 	text, err := s.lines.Next()
-	for err == nil && skipsBlanks && lines.IsBlank(text) {
+	for err == nil && lines.IsBlank(text) && (skipsBlanks || !bytes.Contains(text, s.delimiter)) {
 		s.blank++
 		text, err = s.lines.Next()
 	}
@@ -77,7 +77,7 @@ func (s *lineSource) parse() (*trunkline.Message, int, error) {
 	if s.records {
 		s.m, err = lines.ParseRecord(text)
 		if err == nil {
-			err = s.encoding.useDecoded(text)
+			err = s.encoding.useDecoded(text, &s.m)
 		}
 		if err != nil {
 			return nil, number, &lines.Error{Err: err}
@@ -251,7 +251,7 @@ func (cs *commands) publishInput(ctx context.Context, c *trunkline.Client, to st
 		return err
 	}
 	defer in.Close()
-	f.encoding.sampleKey(ctx, c, to)
+	f.encoding.sample(ctx, c)
 	source := newLineSource(in, f.encoding.inputLimit(c.Info().MaxPayload), f)
 	source.quotedTo = fmt.Appendf(nil, "%q", to)
 	if f.atomic {
@@ -264,6 +264,7 @@ func (cs *commands) publishInput(ctx context.Context, c *trunkline.Client, to st
 	defer p.Close()
 	by := measure.Publisher{Publish: p.Publish, Flush: p.Flush, Close: p.Close}
 	err = cs.publishLines(ctx, by, to, source, f.keepGoing)
+	f.encoding.tombstones.report(ctx, cs.shell, c)
 	if n := repeated.Load() + p.Repeated(); n > 0 {
 		cs.shell.Note("%d records may be in the log twice: they were sent again because their outcome was unknown", n)
 	}

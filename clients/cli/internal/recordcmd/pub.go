@@ -108,6 +108,11 @@ func (cs *commands) pubCommand() *cobra.Command {
 		if err := f.later.parse(cmd, &to); err != nil {
 			return err
 		}
+		f.encoding.tombstones.to = to
+		if f.encoding.value.registry == nil && !f.records && !f.null && !f.live {
+			registry, _ := cs.shell.Registry() // a plain publish works without it
+			f.encoding.mayLackSchema = registry != nil
+		}
 		cs.hasNotedLive = address.ValidPlainTopic(string(to.Topic)) != nil // the command line says so
 		return cs.shell.CheckName(&to, f.live)
 	}
@@ -117,6 +122,7 @@ func (cs *commands) pubCommand() *cobra.Command {
 			return err
 		}
 		defer f.encoding.noteKeys(cs.shell)
+		defer f.encoding.noteSchemas(cs.shell)
 		if f.lines || f.records { // for long: it outlives the server's restarts
 			hooks, repeated := cs.repeatHooks()
 			return cs.shell.Dialled(func(ctx context.Context, c *trunkline.Client, args []string) error {
@@ -132,7 +138,7 @@ func (cs *commands) pubCommand() *cobra.Command {
 
 // publishBody publishes one record, --count times.
 func (cs *commands) publishBody(ctx context.Context, c *trunkline.Client, args []string, f *pubFlags) error {
-	f.encoding.sampleKey(ctx, c, args[0])
+	f.encoding.sample(ctx, c)
 	m := f.common
 	in, err := cs.input(ctx, f.file)
 	if err != nil {
@@ -169,6 +175,7 @@ func (cs *commands) publishBody(ctx context.Context, c *trunkline.Client, args [
 	if err := cs.publish(ctx, by, args[0], next, f.count); err != nil {
 		return err
 	}
+	f.encoding.tombstones.report(ctx, cs.shell, c)
 	cs.noteSchedule(ctx, c, args[0], &f.common)
 	return nil
 }

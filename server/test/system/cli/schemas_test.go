@@ -26,6 +26,7 @@ func TestCommandsUseSecuredSchemaRegistry(t *testing.T) {
 	registry.Add(":.eu:eu-value", "AVRO", `{"type":"record","name":"Order","fields":[{"name":"id","type":"int"}]}`)
 	registry.Add("notes-key", "JSON", `{}`)
 	registry.Add("prices-key", "PROTOBUF", `syntax = "proto3"; import "confluent/type/decimal.proto"; message Price { confluent.type.Decimal p = 1; }`)
+	registry.Add("pair-value", "PROTOBUF", `syntax = "proto3"; message A { int32 id = 1; int32 a = 2; } message B { int32 id = 1; }`)
 	guarded := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if user, password, _ := r.BasicAuth(); user+":"+password != "anna:s3cret" && r.Header.Get("Authorization") != "Bearer t0ken" {
 			w.WriteHeader(http.StatusUnauthorized)

@@ -22,12 +22,20 @@ import (
 // visit returns the status, the file name and the body of a page of the console. With a form, it posts that.
 func (u user) visit(path string, form url.Values) string {
 	u.Helper()
-	client, address := &http.Client{Timeout: harness.Patience}, "http://"+u.server.HTTP+path
-	get := client.Get
+	method := http.MethodGet
 	if form != nil {
-		get = func(address string) (*http.Response, error) { return client.PostForm(address, form) }
+		method = http.MethodPost
 	}
-	answer, err := get(address)
+	q, err := http.NewRequestWithContext(u.Context(), method, "http://"+u.server.HTTP+path, strings.NewReader(form.Encode()))
+	if err != nil {
+		u.Fatal(err)
+	}
+	q.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	for _, h := range u.headers {
+		name, value, _ := strings.Cut(h, ": ")
+		q.Header.Set(name, value)
+	}
+	answer, err := (&http.Client{Timeout: harness.Patience}).Do(q)
 	if err != nil {
 		u.Fatal(err)
 	}
@@ -261,4 +269,49 @@ func TestConsoleSearchReportsRecordsDeletedDuringItsPause(t *testing.T) {
 	u.sees("/topics/t/search/events"+last.Next, "200 …Found 10 in…is complete…")
 	ok(t, u.server.Dial(), "TOPIC TRIM t/0@4")
 	u.sees("/topics/t/search/events"+last.Next, "200 …Found 6 in…deleted while the search was paused…but has skipped records…")
+}
+
+func TestSearchesReportAConditionThatHadNothingToCompare(t *testing.T) {
+	t.Parallel()
+	u := user{T: t, server: harness.Start(t)}
+	u.publish("t", `{"name":"anna"}`)
+	for _, order := range []string{"newest", "oldest"} {
+		u.sees("/topics/t/search/events?where=Name=anna&order="+order, "200 …no searched record has this field…is complete…")
+	}
+	u.expect("GET /topics/t/records?where=name>1", `200 …"warnings":[…is not a number…`)
+	if got := u.follow("GET /topics/t/records?follow&from=earliest&where=Name=anna").next(true); !strings.Contains(got, "nothing to compare") {
+		t.Errorf("the event stream has %s", got)
+	}
+}
+
+func TestTombstoneInAnotherPartitionThanItsKeyGetsAWarning(t *testing.T) {
+	t.Parallel()
+	u := user{T: t, server: harness.Start(t)}
+	ok(t, u.server.Dial(), "TOPIC CREATE t partitions=2")
+	u.expect("POST /topics/t/records?key=k&partition=0 x", "200 …", "POST /topics/t/records?key=k&partition=1 x", "200 …")
+	if page := u.submit("/topics/t/publish", "key", "k", "tombstone", "on"); !strings.Contains(page, "in another partition") {
+		t.Errorf("the console shows %s", page)
+	}
+	const line = ` {"key":"k","value":null}`
+	u.expect(
+		"POST /topics/t/records?records"+line, `200 …"warning":"the key …is not deleted…`,
+		"POST /topics/t/records?records&partition=0"+line, "200 …",
+		"POST /topics/t/records?records&partition=1"+line, `200 …"duplicate":false}]}`,
+	)
+}
+
+func TestDeletionOfAUserNamesItsWork(t *testing.T) {
+	t.Parallel()
+	u := user{T: t, server: harness.Start(t)}
+	l := u.server.Dial()
+	const bearer = "Authorization: Bearer "
+	root := addUser(t, l, "root admin=true")
+	l = u.server.Dial()
+	ok(t, l, "AUTH "+strings.TrimPrefix(root, bearer))
+	owner := u.server.Dial()
+	ok(t, owner, "AUTH "+strings.TrimPrefix(addUser(t, l, "deploy admin=true"), bearer))
+	ok(t, owner, "GROUP CREATE jobs:workers share=records ack=explicit max_deliver=3 dead_letter=letters")
+	u = u.with(root)
+	u.sees("/users/deploy/delete", "200 …This stops the dead letters of group jobs:workers…")
+	u.expect("DELETE /users/deploy", `200 {"name":"deploy","owned":[{"kind":"dead_letters","name":"jobs:workers",…`)
 }

@@ -55,7 +55,8 @@ type Receipt struct {
 	Partition  partition.ID  `json:"partition"`
 	Offset     record.Offset `json:"offset"`
 	Durability string        `json:"durability"`
-	Duplicate  bool          `json:"duplicate"` // an earlier record has the same id, and the offset is its
+	Duplicate  bool          `json:"duplicate"`         // an earlier record has the same id, and the offset is its
+	Warning    string        `json:"warning,omitempty"` // why a tombstone may not delete its key
 }
 
 // Publish stores a record as SEND does, and waits for its outcome.
@@ -157,6 +158,7 @@ func (l *Log) publishAll(ctx context.Context, client *service.Client, all []prep
 			results[i].Err = request.NoOutcome(sent[i].partition.Address())
 		}
 	}
+	l.checkTombstones(ctx, client, all, results)
 	return results
 }
 
@@ -181,7 +183,8 @@ func (f *inFlight) result() Result {
 	if o.Err != nil {
 		return Result{Err: o.Err}
 	}
-	return Result{Receipt: Receipt{f.partition.Name.Topic, f.partition.Name.ID, o.Base, o.Durability, o.Duplicate}}
+	name := f.partition.Name
+	return Result{Receipt: Receipt{Topic: name.Topic, Partition: name.ID, Offset: o.Base, Durability: o.Durability, Duplicate: o.Duplicate}}
 }
 
 // TooLarge returns the error for a record that exceeds PayloadMax.
