@@ -39,6 +39,9 @@ type Topic struct {
 	Mirror string `json:"mirror,omitempty"`
 	// IsKept is set if the source of that copy was deleted. Patterns do not select such a topic.
 	IsKept bool `json:"kept,omitempty"`
+	// Flows describes the sources, transform and republishing of a stream for people, and names their owner to
+	// administrators. Only TopicInfo sets it.
+	Flows map[string]string `json:"flows,omitempty"`
 	// Error is set instead of the other fields if the server could not read them.
 	Error errcode.Code `json:"error,omitempty"`
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -62,6 +63,9 @@ func (a topicAdmin) topicInfo(_ context.Context, r request.TopicInfo) (answer.To
 	}
 	states := a.broker.Cleaning().Status(context.Background(), t) // first, so that the sizes include a pass that has ended; it has a time limit
 	d := a.concealSettings(a.svc.describe(t, refresh(t), t.Partition))
+	if !a.HidesSettings(d.Name) {
+		d.Flows = a.describeFlows(t)
+	}
 	for i := range states {
 		d.Partitions[i].Cleaning = &states[i]
 	}
@@ -69,6 +73,29 @@ func (a topicAdmin) topicInfo(_ context.Context, r request.TopicInfo) (answer.To
 		d.Partitions[id].Tier = &tier
 	}
 	return d, nil
+}
+
+// describeFlows returns answer.Topic.Flows.
+func (a topicAdmin) describeFlows(t *broker.Topic) map[string]string {
+	flows := make(map[string]string)
+	stream := &t.Set.Stream
+	if stream.HasSources() {
+		var origins []string
+		for _, s := range setting.ParseSources(t.Meta.Stream).Config.All {
+			origins = append(origins, s.Name)
+		}
+		flows[answer.WorkSources] = strings.Join(origins, ", ")
+	}
+	if c := stream.Config.Transform; c.Destination != "" {
+		flows[answer.WorkTransform] = cmp.Or(c.Source, ">") + " to " + c.Destination
+	}
+	if c := stream.Config.Republish; c.Destination != "" {
+		flows[answer.WorkRepublishing] = cmp.Or(c.Source, ">") + " to " + c.Destination
+	}
+	if stream.Owner != "" && a.svc.users.Load().IsAdmin(a.User()) {
+		flows["owner"] = a.svc.ActingUser(stream.Owner)
+	}
+	return flows
 }
 
 func (a topicAdmin) metadata(_ context.Context, r request.Metadata) (answer.Metadata, *errcode.Error) {

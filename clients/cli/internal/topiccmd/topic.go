@@ -238,6 +238,9 @@ func (cs *commands) describeTopic(ctx context.Context, c *trunkline.Client, args
 	if t.Mirror != "" {
 		settings.Row("  read-only", "copy of mirror "+t.Mirror)
 	}
+	for _, key := range slices.Sorted(maps.Keys(t.Flows)) {
+		settings.Row("  "+key, t.Flows[key])
+	}
 	if len(t.Ignored) > 0 {
 		settings.Row("  ignored", strings.Join(t.Ignored, ", "))
 	}

@@ -901,6 +901,7 @@ components:
         plan: {$ref: "#/components/schemas/Plan"}
         partitions: {type: array, nullable: true, items: {$ref: "#/components/schemas/Partition"}}
         live: {type: boolean}
+        flows: {type: object, additionalProperties: {type: string}, description: "The sources, transform, republishing and owner of a stream."}
         ignored: {type: array, items: {type: string}}
         mirror: {type: string}
         kept: {type: boolean}
