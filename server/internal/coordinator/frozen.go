@@ -59,6 +59,9 @@ func (g *groupCore) copiedStreamLocked() *broker.Topic {
 // skipsKeptLocked reports whether a topic is the kept copy of a deleted topic, and the group must not read it. Only a group
 // that was created in this cluster reads such a copy, and only if a member names it.
 func (ts *topicSet) skipsKeptLocked(name string) bool {
+	if len(ts.group.env.broker.Links().Current().Links) == 0 { // most clusters need no lookup
+		return false
+	}
 	if t := ts.group.env.topics.lookup(name); t == nil || !t.Set.IsKept {
 		return false
 	}

@@ -197,6 +197,9 @@ func (g *Group) reportedLocked() []group.StoredPosition {
 		all = append(all, added...)
 		group.SortPositions(all)
 	}
+	if g.meta.Consumer == nil && g.meta.Mirror != "" {
+		all = slices.DeleteFunc(all, func(p group.StoredPosition) bool { return g.topics.skipsKeptLocked(p.Topic) })
+	}
 	members := g.kinds.currentLocked()
 	var missing map[group.Partition]bool
 	if assigned := members.statusLocked().assigned; assigned != nil {

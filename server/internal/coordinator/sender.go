@@ -262,6 +262,7 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 		}
 		s.watchLocked(p)
 		_, _, ok := s.nextLocked(p)
+		ok = ok && !s.topics.skipsKeptLocked(p.name.Topic) // the group keeps its progress there, for a promotion of the copy
 		idle = idle && !ok
 		canSend := ok && ready && room && s.ownerHasRoomLocked(p)
 		if canSend {

@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 )
 
 // describeRisks adds what would cause an outage or a loss in a switchover, although the copies are complete.
@@ -80,13 +80,8 @@ func (v *view) ownedByReference() map[string][]string {
 		if set, _ := group.ParseSettings(g.Settings); set.Records.DeadLetter != "" {
 			add(g.Owner, "the dead letters of "+name)
 		}
-		var consumer struct {
-			Owner  string `json:"owner"`
-			Config struct {
-				Subject string `json:"deliver_subject"`
-			} `json:"config"`
-		}
-		if json.Unmarshal(g.Consumer, &consumer) == nil && consumer.Config.Subject != "" {
+		consumer := entry.ParseConsumer(g.Consumer)
+		if consumer.Config.DeliverSubject != "" {
 			add(consumer.Owner, "the push consumer "+name)
 		}
 	}

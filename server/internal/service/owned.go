@@ -3,7 +3,6 @@ package service
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -161,13 +161,8 @@ func (o *ownedSearch) addGroup(g *catalog.Group) {
 		w := answer.OwnedWork{Kind: answer.WorkDeadLetters, Name: name, Repair: "trunkline group alter " + name + " --set dead_letter=" + letters}
 		o.add(w, g.Owner, nil)
 	}
-	var consumer struct { // as package streams stores it
-		Owner  string `json:"owner"`
-		Config struct {
-			DeliverSubject string `json:"deliver_subject"`
-		} `json:"config"`
-	}
-	if json.Unmarshal(g.Consumer, &consumer) != nil || consumer.Config.DeliverSubject == "" {
+	consumer := entry.ParseConsumer(g.Consumer)
+	if consumer.Config.DeliverSubject == "" {
 		return
 	}
 	topic, _, _ := strings.Cut(g.Name, ":")

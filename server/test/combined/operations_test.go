@@ -176,7 +176,6 @@ func (c *call) replaceTopic(remove func(*call) error, create func()) {
 		c.insist(t, "delete the topic", remove)
 	}
 	t.repeatable = nil
-	c.allowStop(t.name)
 	t.Delete(c.action.name)
 	t.DeleteWorkers(isStream(t.kind))
 	if isStream(t.kind) && t.has(withWorkers) {

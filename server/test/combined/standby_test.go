@@ -125,7 +125,7 @@ func (s *standby) repairsFor(m *answer.Mirror) (commands []string) {
 		return []string{"MIRROR RESUME " + peerMirror}
 	}
 	for _, t := range m.Topics {
-		mayStay := slices.Contains(m.Standby.Kept, t.Name) && s.causes[allTopics] == 0
+		mayStay := t.IsKept || slices.Contains(m.Standby.Kept, t.Name) && s.causes[allTopics] == 0
 		if t.State == answer.MirrorStopped && !mayStay {
 			s.needCause(t.Name, t.Error)
 			commands = append(commands, "TOPIC DELETE "+t.Name)
@@ -277,7 +277,7 @@ func compareCopies(c *call) error {
 	}
 	for _, copied := range m.Topics {
 		hasModel := slices.ContainsFunc(c.topics, func(t *topic) bool { return t.name == copied.Name })
-		if hasModel || slices.Contains(m.Standby.Kept, copied.Name) {
+		if hasModel || copied.IsKept || slices.Contains(m.Standby.Kept, copied.Name) {
 			continue
 		}
 		var info struct{ Settings object }

@@ -10,6 +10,7 @@ import (
 
 // Consumer has the fields of a JetStream consumer that concern its group. Package streams stores them in the metadata.
 type Consumer struct {
+	Owner  string          `json:"owner"`
 	Skip   group.Range     `json:"skip"`
 	Ends   []record.Offset `json:"ends"`
 	Config struct {

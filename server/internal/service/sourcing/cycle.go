@@ -24,6 +24,9 @@ type Node struct {
 // Nodes describes topics.
 func Nodes(topics []*broker.Topic) (all []Node) {
 	for _, t := range topics {
+		if t.Set.IsKept {
+			continue
+		}
 		c := &t.Set.Stream.Config
 		n := Node{Name: address.Fold(t.Meta.Name), Subjects: t.Set.Patterns(), Transform: c.Transform, Republish: c.Republish}
 		if !t.IsRecording() {

@@ -59,7 +59,7 @@ func (s *source) run(ctx context.Context) {
 		switch origin := topics.LookupFolded(s.config.Name); {
 		case invalid != nil:
 			s.report(&s.trouble, errcode.From(invalid, errcode.BadSetting))
-		case origin == nil:
+		case origin == nil || origin.Set.IsKept:
 			s.report(&s.trouble, errNoOrigin(&s.config))
 		default:
 			s.report(&s.trouble, nil)

@@ -149,6 +149,9 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 		}
 		t, fault = s.open(client, service.Create, c.Name)
 	}
+	if s.broker.Mirrors().YieldsName(t) {
+		t = nil
+	}
 	if fault == nil || fault == ErrNoStream {
 		fault = s.checkStream(&c)
 	}
@@ -189,7 +192,7 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 	}
 	t, fault = s.topic(c.Name)
 	switch {
-	case err != nil && (t == nil || !c.describes(t)): // otherwise another client was faster
+	case err != nil && (t == nil || t.Set.IsKept || !c.describes(t)): // otherwise another client was faster
 		return info, false, streamFault(err)
 	case fault != nil:
 		return info, false, fault
@@ -209,6 +212,9 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c StreamConfig) (info StreamInfo, _ *Fault) {
 	namesWindow := c.Duplicates != 0
 	t, fault := s.open(client, service.Alter, c.Name)
+	if s.broker.Mirrors().YieldsName(t) { // libraries then create the stream
+		fault = ErrNoStream
+	}
 	if fault == nil {
 		fault = s.checkStream(&c)
 	}
@@ -384,7 +390,7 @@ const subjectsCounted = 1_000_000
 // gives their names as streams.
 func (s *Service) Topics(c *service.Client, subject string) (names []string) {
 	for _, t := range s.visible(c) {
-		if subject == "" || records(t, subject) {
+		if subject == "" || !t.Set.IsKept && records(t, subject) {
 			names = append(names, t.Meta.Name)
 		}
 	}

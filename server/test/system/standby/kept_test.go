@@ -15,6 +15,7 @@ func TestDeletedTopicsStayInactiveAfterAChangeOfRoles(t *testing.T) {
 			p := start(t)
 			scenario.DeclareStream(t, p.primary, "CREATE", "OLD", `"subjects":["orders.>"]`)
 			p.atPrimary("trunkline pub orders.a old; trunkline pub jobs.bad bad; trunkline pub jobs.good good; trunkline group create g --set start=earliest")
+			scenario.Ask(t, p.primary, "GROUP CREATE jobs.*:w share=records ack=explicit start=earliest", "+OK")
 			p.link()
 			p.atPrimary("trunkline topic rm OLD --yes; trunkline topic rm jobs.bad --yes")
 			scenario.DeclareStream(t, p.primary, "CREATE", "NEW", `"subjects":["orders.>"]`)
@@ -23,8 +24,8 @@ func TestDeletedTopicsStayInactiveAfterAChangeOfRoles(t *testing.T) {
 			p.run("trunkline mirror "+command, "jobs.bad")
 
 			p.run("trunkline pub orders.a after; trunkline sub OLD@earliest --exit; ! trunkline pub jobs.bad x", "NEW/0@1", "old", "was deleted")
-			for _, read := range []string{"trunkline sub 'jobs.*' --group g --exit", "trunkline sub 'jobs.*@earliest' --exit"} {
-				if out := p.run(read, "good"); strings.Contains(out, "bad") {
+			for _, read := range []string{"'jobs.*' --group g", "'jobs.*' --group 'jobs.*:w' --ack", "'jobs.*@earliest'"} {
+				if out := p.run("trunkline sub --exit "+read, "good"); strings.Contains(out, "bad") {
 					t.Errorf("%s has read the deleted topic:\n%s", read, out)
 				}
 			}
@@ -83,4 +84,26 @@ func TestStreamsThatExchangeTheirSubjectsAreStillCopied(t *testing.T) {
 	p.atPrimary("trunkline pub a 1")
 	p.link()
 	p.run("trunkline mirror switchover primary; trunkline pub a 2; trunkline pub b 1", "Tb/0@1", "Ta/0@0")
+}
+
+func TestApplicationDeclaresADeletedStreamAgainAfterAFailover(t *testing.T) {
+	p := start(t)
+	config := jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}}
+	js, stream := scenario.CreateStream(t, p.primary, config)
+	scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{Durable: "d"})
+	scenario.Publish(t, js, "s", "old")
+	p.link()
+	p.atPrimary("trunkline topic rm S --yes")
+	p.await(`"kept":true`)
+	p.run("trunkline mirror promote primary --force", "stay read-only and inactive")
+	scenario.DeclareStream(t, p.standby, "CREATE", "ALL", `"sources":[{"name":"S"}]`)
+
+	js, err := scenario.NewJetStream(scenario.DialNATS(t, p.standby))
+	scenario.Must(t, err)
+	stream, err = js.CreateOrUpdateStream(t.Context(), config)
+	scenario.Must(t, err)
+	scenario.Publish(t, js, "s", "new")
+	scenario.WantFetch(t, scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{Durable: "d"}), "s=new")
+	scenario.AwaitSourced(t, p.standby, "ALL", "new")
+	p.run("trunkline get __kept-S-1/0@0", "old")
 }
