@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -42,6 +43,16 @@ func (p *sharedPartition) ageCacheLocked(now time.Time) {
 		c.Clear()
 		c.movedAt = now.Add(-throttleTime)
 	}
+}
+
+// lingersLocked reports whether a group without members keeps its caches and cursors, because a worker that pulls is not a
+// member during a long job.
+func (s *sender) lingersLocked(now time.Time) bool {
+	set := &s.group.set.Records
+	isInUse := set.KeyOrder && set.Explicit && !s.group.deleted && now.Sub(s.counts.deliveredAt) < cacheTime
+	return isInUse && slices.ContainsFunc(s.parts.list, func(p *sharedPartition) bool {
+		return p.cache.Len() > 0 || p.fresh.Cursor.IsInBatch()
+	})
 }
 
 // isFullLocked reports whether no new record is read, because too many records or bytes wait for their keys.

@@ -232,6 +232,9 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 	if !s.saving.due.IsZero() && (!now.Before(s.saving.due) || len(s.consumers) == 0) {
 		s.saveLocked(nil)
 	}
+	if len(s.consumers) == 0 && s.lingersLocked(now) {
+		return nil, now.Add(checkEvery)
+	}
 	if len(s.consumers) == 0 || g.deleted {
 		s.stopLocked()
 		return nil, time.Time{}

@@ -9,11 +9,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // backlog describes the records of each partition, and the queue that works through them.
@@ -71,6 +74,38 @@ func (b backlog) run(t *testing.T) {
 		}
 		left -= b.work(workers[round%len(workers)], newest)
 	}
+	expectFewReads(t, c, stored)
+}
+
+func TestQueueKeepsItsRecordsBetweenThePullsOfASlowWorker(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		options := scenario.Options(1, "")
+		options.Kafka = true
+		c := sim.Start(t, options)
+		c.CreateTopic("jobs", "partitions=1 replicas=1")
+		scenario.Ask(t, c.Broker(1), "GROUP CREATE jobs:workers share=records ack=explicit order=key start=earliest", "+OK")
+		w := &shareWorker{Worker: kafkaconn.Worker{Group: "jobs:workers", Topics: []string{"jobs"}}, t: t, cluster: c}
+		w.connect(c.Brokers...)
+		b := backlog{batches: 1, records: 30, keys: 3}
+		stored := b.produce(w)
+		nc := scenario.DialNATS(t, c.Broker(1))
+		js, err := jetstream.New(nc)
+		scenario.Must(t, err)
+		consumer, err := js.Consumer(t.Context(), "jobs", "workers")
+		scenario.Must(t, err)
+		for i := range b.records {
+			m := scenario.PullOne(t, consumer)
+			if !strings.HasPrefix(string(m.Data()), fmt.Sprint(i, " ")) {
+				t.Fatalf("pull %d gets %.10s", i, m.Data())
+			}
+			<-time.After(10 * time.Second)
+			scenario.Must(t, m.DoubleAck(t.Context()))
+		}
+		expectFewReads(t, c, stored)
+	})
+}
+
+func expectFewReads(t *testing.T, c *testcluster.Cluster, stored int) {
 	read := 0.0
 	for _, broker := range c.Brokers {
 		for _, found := range regexp.MustCompile(`trunkline_read_bytes_total\{\S+ (\S+)`).FindAllStringSubmatch(scenario.Metrics(t, broker), -1) {
