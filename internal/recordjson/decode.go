@@ -127,11 +127,7 @@ func Decode(text []byte, milli int64) (m record.Record, err error) {
 	if m.Key, err = fieldBytes("key", l.Key, l.KeyBase64); err != nil {
 		return m, err
 	}
-	// A printed record never has both fields, so its user has added the null. Other programs may write null for an unused field.
-	if wasPrinted := l.Offset != nil || l.ValueDecoded != nil; wasPrinted && l.Value.present && l.Value.value == nil {
-		l.ValueBase64.value = nil
-	}
-	if m.Value, err = fieldBytes("value", l.Value, l.ValueBase64); err != nil {
+	if m.Value, err = l.value(); err != nil {
 		return m, err
 	}
 	switch at := l.Timestamp; {
@@ -144,6 +140,19 @@ func Decode(text []byte, milli int64) (m record.Record, err error) {
 	}
 	m.Headers, err = l.headers()
 	return m, err
+}
+
+// value returns the record's value. A null beside value_base64 is either a user's deletion of a printed record, or what a
+// program such as jq writes for an unused field.
+func (l *recordLine) value() ([]byte, error) {
+	hasBoth := l.Value.present && l.Value.value == nil && l.ValueBase64.value != nil
+	switch {
+	case hasBoth && l.ValueDecoded != nil && string(l.ValueDecoded) != "null":
+		return nil, nil
+	case hasBoth && l.Topic != nil && l.Partition != nil && l.Offset != nil:
+		return nil, fmt.Errorf(`%w: it has "value":null and value_base64; remove value_base64 for a tombstone, or value to keep the bytes`, ErrNoRecord)
+	}
+	return fieldBytes("value", l.Value, l.ValueBase64)
 }
 
 // hasLoneSurrogate reports whether JSON that can be read escapes half of a surrogate pair, which encoding/json replaces.

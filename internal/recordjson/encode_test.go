@@ -41,8 +41,11 @@ func TestDecodeRefusesTextAfterTheObject(t *testing.T) {
 	}
 }
 
-func TestDecodeTakesNullInAPrintedRecordForATombstone(t *testing.T) {
-	for more, isTombstone := range map[string]bool{`"offset":1`: true, `"value_decoded":{}`: true, `"key":"k"`: false} {
+func TestDecodeTakesNullInADecodedRecordForATombstone(t *testing.T) {
+	if _, err := Decode([]byte(`{"topic":"t","partition":0,"offset":1,"value":null,"value_base64":"/w=="}`), 0); err == nil {
+		t.Error("an ambiguous line is accepted")
+	}
+	for more, isTombstone := range map[string]bool{`"offset":1`: false, `"value_decoded":null`: false, `"value_decoded":{}`: true, `"key":"k"`: false} {
 		r, err := Decode([]byte(`{"value":null,"value_base64":"/w==",`+more+`}`), 0)
 		if err != nil || (r.Value == nil) != isTombstone {
 			t.Errorf("with %s: %q, %v", more, r.Value, err)
