@@ -52,6 +52,10 @@ func Copied(r *record.Record) int {
 	return Total(r) - min(added, AddedMax)
 }
 
+// Imported is Copied for a record that a bridge sends. Any client can send such a record, so half of AddedMax stays free for
+// the headers of later copies.
+func Imported(r *record.Record) int { return max(Copied(r), Total(r)-AddedMax/2) }
+
 // prefixes begin the names of all headers that the server and its bridges add.
 var prefixes = [][]byte{[]byte("Nats-"), []byte("Dead-Letter-"), []byte("Trunkline-"), []byte("Imported-Nats-")}
 

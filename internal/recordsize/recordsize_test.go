@@ -32,3 +32,12 @@ func TestOnlyCopiesLeaveOutTheHeadersOfTheServer(t *testing.T) {
 		}
 	}
 }
+
+func TestImportedRecordLeavesRoomForTheHeadersOfCopies(t *testing.T) {
+	r := &record.Record{Headers: []record.Header{{Key: []byte("Trunkline-Path"), Value: make([]byte, AddedMax)}}}
+	limit := Imported(r)
+	r.Headers = append(r.Headers, record.Header{Key: []byte("Nats-Stream-Source"), Value: make([]byte, 3*4096)})
+	if Copied(r) > limit {
+		t.Errorf("the copy counts %d bytes, and the import %d", Copied(r), limit)
+	}
+}

@@ -140,7 +140,7 @@ func (t *targets) admit(ctx context.Context, topic string, m *trunkline.Message)
 		}
 		t.known[topic] = to
 		n := to.size(m)
-		fitsAlone := !t.countsAdded && n <= to.bytesMax+recordsize.BatchExtraMax && recordsize.Copied(toRecord(m)) <= to.bytesMax
+		fitsAlone := !t.countsAdded && n <= to.bytesMax+recordsize.BatchExtraMax && recordsize.Imported(toRecord(m)) <= to.bytesMax
 		if n > to.bytesMax && !fitsAlone {
 			return to, permanentError{fmt.Errorf("it has %d bytes as a record, and topic %s allows %d (message.bytes, limits.payload)", n, topic, to.bytesMax)}
 		}

@@ -70,7 +70,7 @@ func batchLimit(b record.Batch, messageBytes int) int {
 	it := record.NewIterator(b)
 	_, ok := it.Next(&r)
 	isImported := ok && len(r.Headers) > 0 && string(r.Headers[len(r.Headers)-1].Key) == bridging.PathHeader
-	if isImported && recordsize.Copied(&r) <= messageBytes {
+	if isImported && recordsize.Imported(&r) <= messageBytes {
 		return messageBytes + recordsize.BatchExtraMax
 	}
 	return messageBytes
