@@ -24,10 +24,11 @@ import (
 const ownedTime = 2 * time.Second
 
 func (a userAdmin) listOwned(ctx context.Context, r request.ListOwned) (none answer.Ownership, err *errcode.Error) {
-	if r.User == "" {
-		err = a.Authorize(Describe, Cluster())
-	} else {
+	if r.User != "" {
 		_, err = a.visibleUser(a.svc.users.Load(), r.User)
+	}
+	if err == nil { // also for the user's own work, because the answer names every stream that could not be checked
+		err = a.Authorize(Describe, Cluster())
 	}
 	if err != nil {
 		return none, err

@@ -60,6 +60,11 @@ func TestWorkOfARemovedUserIsNamedUntilItIsDeclaredAgain(t *testing.T) {
 		ask("USER ADD deploy password=secret-secret admin=true")
 		ask("USER ADD app password=secret-secret")
 		ask("ACL ADD app produce topic:a.*")
+		app := s.Line()
+		app.Ask("AUTH app secret-secret")
+		if got := app.Ask("USER OWNED app"); !strings.Contains(got, "NOT_ALLOWED") {
+			t.Errorf("a user without describe on the cluster gets %s", got)
+		}
 		declare("deploy")
 		const all = "republishing=A schedules=A transform=A sources=B dead_letters=B:c push_deliveries=B:c"
 		expect("USER OWNED deploy", all)
