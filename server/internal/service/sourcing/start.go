@@ -55,10 +55,20 @@ func (c *copier) resume(ctx context.Context) (isReady bool, _ error) {
 		return false, fault
 	}
 	if r.isNew {
-		return false, c.replaceFlow(ctx, r.state, r.next)
+		return false, c.replaceFlow(ctx, r.state, h.skipPassed(c.flow.Source, c.written, r.next))
 	}
 	c.next.Store(int64(r.next))
 	return true, nil
+}
+
+// skipPassed returns next, or the end of the following records that a source has passed in an ancestor of its origin.
+// Otherwise their deletion would count as a gap after a switchover or a restore.
+func (h *history) skipPassed(state *bridging.Source, written, next record.Offset) record.Offset {
+	if state.Origin == h.topicID || next != written || next < state.Passed.From {
+		return next
+	}
+	shared, _ := h.sharedWith(copiedOffsets(state, state.Passed.To))
+	return max(next, min(shared, h.end))
 }
 
 // history reads the end of the origin before its truncations, so that it knows all that have moved this end.
