@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
 // The kinds of problems with republishing.
@@ -19,10 +21,16 @@ const republishWarningTime = time.Hour
 func (hc *HealthCheck) addRepublishing(f *findings) {
 	var paused, dropped []string
 	for _, t := range hc.topics.All() {
-		if t.Set.Stream.Config.Republish.Destination == "" {
+		destination := t.Set.Stream.Config.Republish.Destination
+		if destination == "" {
 			continue
 		}
+		overlaps := slices.ContainsFunc(t.Set.Patterns(), func(subject string) bool { return address.Overlap(destination, subject) })
 		for p := range t.open() {
+			if overlaps && t.Set.Mirror == "" && p.Leadership().Leads { // only STREAM.UPDATE refuses such subjects
+				dropped = append(dropped, fmt.Sprintf("stream %s republishes to its own subjects, and will not store these messages; "+
+					"change its subjects or its republish", t.Meta.Name))
+			}
 			status := p.Republishing().Status()
 			if status.Paused != nil {
 				paused = append(paused, fmt.Sprintf("stream %s has paused its republishing: %v", t.Meta.Name, status.Paused))

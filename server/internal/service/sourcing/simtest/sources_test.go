@@ -374,3 +374,12 @@ func TestStreamReportsItsConfigurationAsNATSDoes(t *testing.T) {
 		scenario.AwaitStream(t, s, "B", `"duplicate_window":120000000000,`)
 	})
 }
+
+func TestSubjectsThatOverlapTheRepublishDestinationAreAProblem(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		s := sim.Start(t, testcluster.Options{}).Brokers[0]
+		create(t, s, "A", `"subjects":["a.in.*"],"republish":{"src":"a.in.*","dest":"a.out.$1"}`)
+		scenario.Ask(t, s, "TOPIC ALTER A subjects=a.>", "+OK")
+		scenario.AwaitAnswer(t, s, "CLUSTER INFO", "stream A republishes to its own subjects")
+	})
+}
