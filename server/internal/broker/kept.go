@@ -92,6 +92,10 @@ func (ms Mirrors) ensureRenamed(ctx context.Context, t *Topic) (*Topic, error) {
 		Mirror: t.Set.Mirror, Cluster: t.Meta.Mirror.Cluster, Source: t.Meta.ID, Deletion: mirroring.Deletion{IsDeleted: true},
 		Stopped: fmt.Sprintf("it has only a part of the records of the deleted topic %s", t.Meta.Name),
 	}
+	details := &backup.Topic{Name: t.Meta.Name, Plan: t.Meta.Plan}
+	for id := range partition.ID(t.Meta.Partitions) {
+		details.Logs = append(details.Logs, backup.Log{TTLsFrom: t.Meta.TTLsFrom[id], Transactions: t.UsesTransactions()})
+	}
 	changer := ms.restores.changer
 	for number := 1; ; number++ {
 		name := fmt.Sprintf("%s%.200s-%d", access.KeptPrefix, address.Fold(t.Meta.Name), number)
@@ -101,7 +105,7 @@ func (ms Mirrors) ensureRenamed(ctx context.Context, t *Topic) (*Topic, error) {
 			renamed, err = changer.ensure(ctx, name, func(ctx context.Context) (*Topic, error) {
 				return changer.createLocked(ctx, name, NewTopic{
 					Partitions: t.Meta.Partitions, Partitioner: t.Meta.Plan.By(), Storage: t.Meta.Store(),
-					Set: t.Set, Given: slices.Collect(maps.Keys(t.Set.Text())), Stream: t.Meta.Stream, mirror: state,
+					Set: t.Set, Given: slices.Collect(maps.Keys(t.Set.Text())), Stream: t.Meta.Stream, mirror: state, details: details,
 				})
 			})
 		}
@@ -120,6 +124,13 @@ func (ms Mirrors) copyKeptLog(ctx context.Context, t, renamed *Topic, id partiti
 	}
 	place := backup.Place{Topic: renamed.Meta.Name, TopicID: renamed.Meta.ID, Partition: id}
 	start, end := from.Log().LogStart(), from.HighWatermark()
+	note := backup.Log{End: end} // it must precede the records that it describes
+	if err := ms.backups.addNote(ctx, t, from, &note); err != nil {
+		return err
+	}
+	if fault := to.RestoreNote(ctx, note.Arrivals, note.Schedules); fault != nil {
+		return fault
+	}
 	w := restorelog.Writer{Write: ms.writeBody}
 	w.BytesMax, w.OffsetsMax, err = ms.restores.writeLimits(ctx, renamed)
 	if err != nil {

@@ -1,0 +1,89 @@
+package broker
+
+import (
+	"fmt"
+	"io"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+)
+
+func markDeleted(f *fixture) { f.setState(func(m *catalog.Topic) { m.Mirror.IsDeleted = true }) }
+
+func (f *fixture) createSuccessor() error {
+	_, err := f.CreateTopic(f.Context(), "t", NewTopic{Set: setting.Defaults()})
+	return err
+}
+
+// interruptRename writes a part of the first batch to the renamed copy, and restarts the broker.
+func interruptRename(f *fixture) {
+	renamed, err := f.Mirrors().ensureRenamed(f.Context(), f.topic())
+	f.must(err)
+	b := batchOf(0, 2)
+	b.SetEpoch(record.KeepOffsets)
+	write := backup.RestoreWrite{Place: backup.Place{Topic: renamed.Meta.Name, TopicID: renamed.Meta.ID}}
+	f.wantCode(f.Restores().Write(f.Context(), &request.RestoredBatches{RestoreWrite: write, Bytes: b, Offsets: 2}), "")
+	f.restart()
+}
+
+func failRename(f *fixture) {
+	f.source.openErrs = map[partition.ID]error{0: io.EOF}
+	f.wantCode(f.createSuccessor(), errcode.StorageUnavailable)
+	equal(f, "end of the kept copy", f.part(0).HighWatermark(), 3)
+	f.source.openErrs = nil
+	f.restart()
+}
+
+func TestRenameKeptMovesEachRecordOnce(t *testing.T) {
+	for name, prepare := range map[string]step{
+		"first attempt":   unchanged,
+		"resumed":         interruptRename,
+		"after a failure": failRename,
+		"tiered":          func(f *fixture) { f.must(f.AlterTopic(f.Context(), "t", Alteration{Settings: changing("tier=on")})) },
+	} {
+		runRow(t, name, func(f *fixture) {
+			beginMirror(f)
+			markDeleted(f)
+			prepare(f)
+			f.must(f.createSuccessor())
+			renamed := f.topics.Lookup([]byte("__kept-t-1"))
+			tail, fault := f.Mirrors().Tail(f.Context(), backup.Place{Topic: renamed.Meta.Name, TopicID: renamed.Meta.ID})
+			f.wantCode(fault, "")
+			equal(f, "start, last offset and end", fmt.Sprint(tail.Start, tail.Last, tail.End), "0 2 3")
+			equal(f, "topics", len(f.topics.All()), 2)
+			equal(f, "end of the successor", f.part(0).HighWatermark(), 0)
+		})
+	}
+}
+
+func TestRenameKeptKeepsStateThatRecordsDoNotShow(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		r := mirroredTopic()
+		r.Stream = []byte(exactStream)
+		_, err := f.Mirrors().Put(f.Context(), r, setting.Defaults())
+		f.must(err)
+		f.setState(func(m *catalog.Topic) {
+			m.Transactions = true
+			m.TTLsFrom = map[partition.ID]record.Offset{0: 2}
+		})
+		f.wantCode(f.part(0).RestoreNote(f.Context(), nil, backup.Schedules{Authors: []backup.Author{{Below: 3, Stored: "a", Acting: "b"}}}), "")
+		f.wantCode(f.writeRestored(0, 3, 0), "")
+		f.must(f.Mirrors().Remove(f.Context(), &mirroring.Removal{Place: f.place(), Removed: backup.Ranges{{From: 1, To: 2}}}))
+		markDeleted(f)
+		describe := func(t *Topic) string {
+			l, fault := f.Backups().Log(f.Context(), t.Meta.ID, 0)
+			f.wantCode(fault, "")
+			return fmt.Sprint(t.UsesTransactions(), t.Meta.TTLsFrom, l.Removed, l.Arrivals, l.Schedules)
+		}
+		want := describe(f.topic())
+		f.must(f.createSuccessor())
+		equal(f, "state", describe(f.topics.Lookup([]byte("__kept-t-1"))), want)
+	})
+}
