@@ -126,7 +126,7 @@ func (s *exportSession) prepareTopics(ctx context.Context) (err error) {
 func (s *exportSession) ensureState(ctx context.Context, topic string, earlierEnd trunkline.Offset) (bridging.State, error) {
 	state, err := s.states.load(ctx, topic)
 	if state.Mirror != "" { // the source may export the same records
-		return state, fmt.Errorf("topic %s is exported only after trunkline mirror promote %s", topic, state.Mirror)
+		return state, fmt.Errorf("topic %s is not exported while it is the read-only copy of mirror %s", topic, state.Mirror)
 	}
 	isComplete := state.Export != nil && (state.Export.Digests != nil || !s.states.digests)
 	if err != nil || isComplete {

@@ -222,6 +222,8 @@ func (c *Client) lookup(subject []byte) (Route, *errcode.Error) {
 func (r Route) IsLive(addr *address.Address, hasReply bool) (bool, *errcode.Error) {
 	bare := !addr.HasKey && addr.Partition == partition.None
 	switch {
+	case bare && r.topic != nil && r.topic.Set.IsKept && r.client.dialect.Library: // a deleted topic blocks no service
+		return hasReply || r.client.staysLive(addr.Topic), nil
 	case r.live && !bare:
 		return false, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a live subject and has neither keys nor partitions", request.Clip(addr.Topic)),
 			"publish to the bare subject, or to a topic")

@@ -231,7 +231,11 @@ func (s *Subscription) readsSubjects(t *broker.Topic) bool {
 
 // reads reports whether the subscription reads the log of a topic that its address matches. A bare address means a
 // topic that records subjects only if it is the topic's name. To NATS libraries, all of its subjects are live.
+// A kept copy is read only by its name, which is an ordinary subject to those libraries too.
 func (s *Subscription) reads(t *broker.Topic) bool {
+	if t.Set.IsKept && (s.name != t.Meta.Name || s.dialect.Library && s.ask.IsBare()) {
+		return false
+	}
 	if !t.IsRecording() || s.readsSubjects(t) || !s.ask.IsBare() && s.name == t.Meta.Name {
 		return true
 	}

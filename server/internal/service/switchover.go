@@ -87,7 +87,8 @@ func (a mirrorAdmin) switchRole(ctx context.Context, r request.Switch) (answer.M
 		return addPendingCopies(m), fault
 	}
 	if m.Standby.IsPartial {
-		return m, errcode.New(errcode.NotSupported, fmt.Sprintf("mirror %s selects topics or groups", r.Name), "use trunkline mirror promote")
+		return m, errcode.New(errcode.NotSupported, fmt.Sprintf("mirror %s selects topics or groups", r.Name),
+			"stop the clients of those topics at the source, and then use trunkline mirror promote")
 	}
 	err := a.take(ctx, addPendingCopies(m), r.Step)
 	if refusal, ok := errors.AsType[*errcode.Error](err); ok && refusal.Code == errcode.NotSupported {

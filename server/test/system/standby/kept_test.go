@@ -3,6 +3,7 @@ package standby
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -106,4 +107,23 @@ func TestApplicationDeclaresADeletedStreamAgainAfterAFailover(t *testing.T) {
 	scenario.WantFetch(t, scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{Durable: "d"}), "s=new")
 	scenario.AwaitSourced(t, p.standby, "ALL", "new")
 	p.run("trunkline get __kept-S-1/0@0", "old")
+}
+
+func TestNameOfADeletedTopicIsAnOrdinarySubjectAfterASwitchover(t *testing.T) {
+	p := start(t)
+	p.atPrimary("trunkline pub svc.ping old")
+	p.link()
+	p.awaitSameRecords("svc.ping")
+	p.atPrimary("trunkline topic rm svc.ping --yes")
+	p.run("trunkline mirror switchover primary; trunkline get svc.ping/0@0", "old")
+
+	conn := scenario.DialNATS(t, p.standby)
+	service, err := conn.SubscribeSync("svc.*")
+	scenario.Must(t, err)
+	scenario.Must(t, conn.PublishRequest("svc.ping", "reply", []byte("request")))
+	m, err := service.NextMsg(time.Minute)
+	scenario.Must(t, err)
+	if string(m.Data) != "request" {
+		t.Errorf("the service has got %q, want the request", m.Data)
+	}
 }
