@@ -112,6 +112,8 @@ type CleanedLog struct {
 	Purged record.Offset `json:"purged"`
 	// Unsure: so may those below this offset, if the server has lost its notes on earlier passes.
 	Unsure record.Offset `json:"unsure,omitempty"`
+	// HasLostStart is set if the first segments are missing, although no trim has deleted them.
+	HasLostStart bool `json:"lost_start,omitempty"`
 }
 
 // Batches is the result of BACKUP READ, which is not JSON.

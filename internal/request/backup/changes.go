@@ -113,6 +113,8 @@ type ChangedLog struct {
 	Stable      record.Offset      `json:"stable"` // an open transaction withholds the offsets from here to End
 	Bytes       int64              `json:"bytes,omitempty"`
 	Truncations answer.Truncations `json:"truncations,omitempty"`
+	// HasLostStart is the same as in CleanedLog.
+	HasLostStart bool `json:"lost_start,omitempty"`
 }
 
 // ChangedGroup is a group with its identity, which its copies share.

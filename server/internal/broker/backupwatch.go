@@ -49,6 +49,7 @@ type watchedLog struct {
 	partition *commitlog.Partition // that is watched; may be nil
 	extent    logExtent            // of the last description
 	failure   string               // of the last description
+	trimmed   record.Offset        // the last start that is known to come from a trim
 	// dueAt is when the log is refreshed and described, whatever its extent is.
 	dueAt time.Time
 	isNew bool // there is no description yet
@@ -251,7 +252,7 @@ func (w *BackupWatch) collectLog(ctx context.Context, t *Topic, l *watchedLog, r
 	case refreshes:
 		l.dueAt = begin.Add(refreshEvery)
 	}
-	if before.isNew || l.failure != before.failure || err == nil && l.extent != before.extent {
+	if before.isNew || l.failure != before.failure || l.trimmed != before.trimmed || err == nil && l.extent != before.extent {
 		result.TopicID = t.Meta.ID
 	}
 }
@@ -276,6 +277,9 @@ func (w *BackupWatch) describeLog(ctx context.Context, t *Topic, l *watchedLog, 
 	if err == nil {
 		err = w.backups.addNote(ctx, t, p, &result.Log)
 	}
+	if err == nil && result.Start != l.trimmed {
+		err = w.explainStart(ctx, t, l, result)
+	}
 	result.Removed = removed
 	result.Stable = max(min(p.ReadBound(), result.End), result.Start)
 	result.Bytes = p.Log().Stats().Bytes
@@ -283,6 +287,16 @@ func (w *BackupWatch) describeLog(ctx context.Context, t *Topic, l *watchedLog, 
 	result.Truncations, isKnown = t.Truncations(result.Partition)
 	if err == nil && !isKnown {
 		return errors.New("its leader epochs cannot be read")
+	}
+	return err
+}
+
+// explainStart asks the leader whether a log has its new start because of a trim, or because files are missing.
+func (w *BackupWatch) explainStart(ctx context.Context, t *Topic, l *watchedLog, result *backup.ChangedLog) error {
+	found, err := w.backups.askProgress(ctx, t, l.partition)
+	result.HasLostStart = found.HasLostStart
+	if err == nil && !found.HasLostStart {
+		l.trimmed = result.Start
 	}
 	return err
 }

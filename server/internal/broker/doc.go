@@ -55,7 +55,8 @@
 //   - the bytes of removed messages (log/compact/pass.go): the removals that this replica has stored
 //   - old entries of __groups (coordinator/statelog): a committed snapshot of the partition's groups after them
 //   - the start of a follower's log (replication/follower.go): the start that the leader has stored by a trim, never
-//     its first file
+//     its first file; a follower that ends before the leader's first record begins again there (replica/follower.go)
+//   - the removed messages of a follower (replication/removals.go): the removals that its leader has stored
 //   - the end of a follower's log (commitlog/replica.go): a leader with a later epoch in the metadata; committed
 //     records only after an unclean election
 //   - the end of a log after a crash (filelog/cut.go): none is needed: only what a crash explains, and the bytes are
@@ -69,13 +70,19 @@
 //   - the logs of a topic (delete.go): a tombstone with the topic's id in the metadata
 //   - local segments of a tiered topic (log/tier/evict.go): a manifest that lists their objects
 //   - single objects (log/tier/sweep.go): a start after them in the manifest, or a commit that refuses their upload
-//   - a log that lacks uploaded records (replication/tier.go): an unclean election, or a takeover
+//   - a log that lacks uploaded records (replication/tier.go, tiercatalog/recovery.go): an unclean election, or a takeover
+//   - the local log of an attached topic (log/tier/commit.go): a manifest that continues the log
+//   - the logs that a takeover or release gives up (delete.go): a tombstone; they are set aside, and not deleted
+//   - the start of a restored log (restore.go): the setting restoring, and the start in the backup
 //   - the objects of a tiered topic (tiercatalog/deletion.go): a deletion with its tier id in the metadata, and the present
 //     token of its owner; not while a recovery is unconfirmed
 //   - the logs of an unfinished creation or growth (create.go, provision.go, grow.go): the topic's state in the
 //     metadata, in which they never took a record
 //   - the start and the removed messages of a copy (mirror/log.go, mirror/trunklinelogs.go): the mirror in the topic's
-//     metadata, and the start and removals of a source log that continues the copy
+//     metadata, and the start and removals of a source log that continues the copy; never a start that a standby's
+//     source reports as a loss of files
+//   - the deleted messages of a JetStream source (mirror/jetstreamdelete.go): that mirror, and the gaps in its source
+//   - a copy in memory, to copy it again (mirror/trunklinelogs.go): that mirror, and a partition without records
 //   - the same in a former primary (mirror/trunklinehandover.go): a handover whose starts show that the new primary had
 //     those records, and has deleted them itself
 //   - a kept copy whose name is needed (kept.go): its stored mark, and a complete copy under another name

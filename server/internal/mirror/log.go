@@ -57,6 +57,9 @@ func (l *copiedLog) position() record.Offset { return max(l.end, l.source().star
 
 // start returns the offset up to which the copy is trimmed.
 func (l *copiedLog) start() record.Offset {
+	if l.source().hasLostStart && l.end > 0 {
+		return min(l.source().start, l.trimmed)
+	}
 	if l.topic.source.holdsStart && l.end > 0 {
 		return min(l.source().start, l.released)
 	}

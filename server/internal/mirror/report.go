@@ -144,6 +144,10 @@ func (t *topic) describeLogs(d *answer.MirrorTopic) {
 		if l.err != nil && d.Error == "" {
 			d.Error = fmt.Sprintf("partition %d: %v", l.id, l.err)
 		}
+		if found := l.source(); found.hasLostStart && l.ownStart < min(found.start, l.end) {
+			d.Warnings = append(d.Warnings, fmt.Sprintf("partition %d of the source has lost its files below offset %d; "+
+				"save those records from the copy, which keeps them until the source is trimmed", l.id, found.start))
+		}
 		if l.isBlocked {
 			d.Pending = fmt.Sprintf("partition %d has an open transaction at offset %d in the source", l.id, l.end)
 		}

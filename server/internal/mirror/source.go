@@ -106,6 +106,7 @@ type sourceTopic struct {
 type sourceLog struct {
 	start, end    record.Offset
 	firstLive     record.Offset // the source has removed all messages below it; it may be less than start
+	hasLostStart  bool          // files are missing, so start is no decision to delete records
 	withheld      record.Offset // further offsets, which cannot be read yet
 	leader, epoch int32         // 0 if the source has none; the epoch is -1 if it is unknown
 	err           error         // why the offsets are unknown

@@ -153,6 +153,9 @@ func followRemovals(ctx context.Context, l *copiedLog) error {
 		removed = removed.Without(offsetrange.List(p.applied.Removed))
 	}
 	start := min(p.goal.Start, l.end)
+	if p.goal.HasLostStart {
+		start = l.trimmed
+	}
 	if len(removed) > 0 || start > l.trimmed {
 		removal := mirroring.Removal{Place: l.place(), Start: start, Removed: backup.Ranges(removed)}
 		if err := l.topic.target.step(ctx, mirroring.StepRemove, removal, nil); err != nil {

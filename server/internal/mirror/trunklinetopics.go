@@ -101,6 +101,7 @@ func (s *trunklineSource) describeTopic(t *viewedTopic) *sourceTopic {
 	for id := range partition.ID(t.Plan.Partitions) {
 		l := t.log(id)
 		found := sourceLog{start: l.Start, firstLive: firstLive(l), end: l.Stable, withheld: l.End - l.Stable, epoch: int32(l.Epoch)}
+		found.hasLostStart = l.HasLostStart
 		if l.Error != "" {
 			found.err = errors.New(l.Error)
 		}

@@ -28,6 +28,8 @@ func (p *Partition) DescribeForBackup(compacted bool) (l backup.CleanedLog, err 
 	if !leadership.Leads {
 		return l, errcode.New(errcode.StorageUnavailable, "the leader of "+p.Address()+" has changed", "try again")
 	}
+	files, hasFiles := p.LocalLog().(ReplicaLog)
+	l.HasLostStart = hasFiles && !p.IsTiered() && files.LostStart()
 	if compacted {
 		if progress.Reach == 0 {
 			progress.First = p.HighWatermark()

@@ -80,3 +80,20 @@ func TestCompactionDuringALongLagStopsTheCopy(t *testing.T) {
 	p.run("trunkline topic compact usual")
 	p.awaitSameRecords("usual")
 }
+
+func TestCopyKeepsRecordsWhoseFilesTheSourceHasLostUntilATrim(t *testing.T) {
+	p := start(t)
+	p.atPrimary("trunkline topic create t --set segment.bytes=1MiB; trunkline pub t first")
+	p.atPrimary("for i in 1 2 3; do head -c 700000 /dev/urandom | trunkline pub t; done")
+	p.link()
+	p.awaitSameRecords("t")
+	p.primary.Term()
+	p.run("rm " + p.primary.Data + "/logs/t-0/00000000000000000000.*")
+	p.primary.Restart()
+	p.atPrimary("trunkline pub t last")
+	p.eventually("trunkline get t/0@4", "last")
+	p.run("trunkline get t/0@0", "first")
+	p.await("has lost its files")
+	p.atPrimary("trunkline topic trim t/0@4 --yes")
+	p.eventually("! trunkline get t/0@0")
+}
