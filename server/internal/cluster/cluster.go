@@ -240,6 +240,7 @@ func (n *Node) awaitOthers(ctx context.Context) {
 func (n *Node) connect(me catalog.Broker) (err error) {
 	n.replicas, err = replication.New(replication.Options{
 		Broker: me.ID, Incarnation: me.Incarnation, Data: n.opt.Data, Timing: n.opt.Timing, Store: n.store, Logger: n.log,
+		HasProcess:     n.hasProcess,
 		SaveCopy:       n.saveCopy,
 		FollowerFetch:  n.opt.FollowerFetch,
 		Lost:           func() bool { return n.copies.Away() != nil },

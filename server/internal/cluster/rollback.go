@@ -178,11 +178,28 @@ func (n *Node) greet(ctx context.Context, broker int32, address string) error {
 	}
 	_ = nc.SetDeadline(time.Now().Add(answerTime))
 	other, err := peer.Identify(nc)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return fmt.Errorf("%w: %w", errNoGreeting, err)
+	}
 	if err == nil && (other.Broker != broker || other.Cluster != n.opt.Data.ClusterID) {
 		return errOtherServer
 	}
 	return err
 }
+
+// hasProcess reports whether a broker greets at its address, or accepts the connection and stays silent. A broker that a
+// recovery has given up does not count.
+func (n *Node) hasProcess(ctx context.Context, id int32) bool {
+	for _, m := range n.ClusterState().Members {
+		if m.ID == id && !errors.Is(m.Down, errLostDirectory) {
+			err := n.greet(ctx, id, m.Peers)
+			return err == nil || errors.Is(err, errNoGreeting)
+		}
+	}
+	return false
+}
+
+var errNoGreeting = errors.New("it accepts connections, but does not answer")
 
 // withdrawAll stores that none of this broker's logs counts as in sync, because its directory is an older copy.
 func (n *Node) withdrawAll(ctx context.Context, s metadata.Store, me int32) error {

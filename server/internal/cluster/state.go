@@ -40,7 +40,7 @@ func (n *Node) ClusterState() broker.ClusterState {
 			m.Peers = cmp.Or(n.known[b.ID], b.Address)
 		}
 		if b.IsLost() && !m.Registered {
-			m.Down = errors.New("a recovery has given up its data directory")
+			m.Down = errLostDirectory
 		} else if l := n.mesh.Link(m.ID); l != nil {
 			m.Down = l.Down()
 		} else if m.ID != n.Self().Broker {
@@ -117,3 +117,5 @@ func (n *Node) watchName(ctx context.Context) {
 		}
 	}
 }
+
+var errLostDirectory = errors.New("a recovery has given up its data directory")

@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -196,79 +194,4 @@ func (p *part) elect(ctx context.Context, a *assignment, logs []description) *er
 	p.log.Warn("unclean election: records beyond the new leader's log are lost",
 		"leader", winner.Broker, "epoch", int(c.Next.Epoch), "log_end", int64(winner.End))
 	return nil
-}
-
-// candidates describes the open replicas of registered brokers, ordered by broker. The silent brokers are running, but have
-// not described their replicas, so they may have any number of records.
-func (p *part) candidates(ctx context.Context, a *assignment) (logs []description, silent []int32) {
-	brokers := slices.Sorted(slices.Values(a.Replicas))
-	answers := make([]*description, len(brokers))
-	errs := make([]error, len(brokers))
-	var calls sync.WaitGroup
-	for i, broker := range brokers {
-		calls.Go(func() { answers[i], errs[i] = p.describeAt(ctx, broker) })
-	}
-	calls.Wait()
-	live := *p.m.live.Load()
-	for i, l := range answers {
-		hasAnswered := l != nil || errors.Is(errs[i], errNotOpen) // it may be about to register
-		switch {
-		case l != nil && live.has(replica.Incarnation{Broker: l.Broker, Number: l.Incarnation}):
-			logs = append(logs, *l)
-		case errors.Is(errs[i], errGone):
-		case hasAnswered || live[brokers[i]] > 0:
-			silent = append(silent, brokers[i])
-		}
-	}
-	return logs, silent
-}
-
-const (
-	// silentWait is how long an unclean election waits for silent brokers. The default session of a dead broker ends sooner.
-	silentWait  = 15 * time.Second
-	silentPause = 200 * time.Millisecond
-	// seriesGap is the longest pause between the elections of one command, which share their wait for a broker.
-	seriesGap = time.Second
-)
-
-// expiredWait notes the brokers for which an election has waited in vain.
-type expiredWait struct {
-	brokers []int32
-	ended   time.Time // of the last election of the series
-}
-
-// awaitCandidates repeats candidates while a broker is silent. It fails if the partition has a working leader.
-func (p *part) awaitCandidates(ctx context.Context) (a *assignment, logs []description, silent []int32, _ *errcode.Error) {
-	begin := time.Now()
-	var expired []int32
-	if last := p.m.expiredWait.Load(); last != nil && begin.Sub(last.ended) < seriesGap {
-		expired = slices.Clone(last.brokers)
-	}
-	isAwaited := func(broker int32) bool { return !slices.Contains(expired, broker) }
-	for {
-		a = p.assignment.Load()
-		logs, silent = p.candidates(ctx, a)
-		if a.HasLeader() && !p.hasFailedLeader(ctx, a) {
-			return nil, nil, nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%s has a leader, broker %d", p.served.Address(), a.Leader.Broker),
-				"an unclean election is for partitions without one; a dead leader is removed when its session has ended")
-		}
-		isSettled := !slices.ContainsFunc(silent, isAwaited) && a == p.assignment.Load() // a replica that opens may withdraw
-		if isSettled || time.Since(begin) >= silentWait || !sleep(ctx, silentPause) {
-			break
-		}
-	}
-	expired = append(expired, silent...)
-	slices.Sort(expired)
-	p.m.expiredWait.Store(&expiredWait{slices.Compact(expired), time.Now()})
-	return a, logs, silent, nil
-}
-
-// errSilent refuses an unclean election that could delete the records of running brokers.
-func errSilent(name string, silent []int32) *errcode.Error {
-	var all []string
-	for _, broker := range silent {
-		all = append(all, fmt.Sprintf("broker %d is running, but has not described its replica of %s", broker, name))
-	}
-	return errcode.New(errcode.StorageUnavailable, strings.Join(all, "; "),
-		"try again when its logs are open; --force (force=true) elects another replica, and deletes the records that only a silent broker has")
 }

@@ -33,6 +33,8 @@ type Options struct {
 	Lost   func() bool                   // the store has gone back, so the revisions that others have read mean nothing
 	Link   func(broker int32) *peer.Link // for replication; nil result: the broker is not known
 	Remote func(p storage.Partition) commitlog.Remote
+	// HasProcess reports whether a broker without a session still runs, as a paused or starting broker does.
+	HasProcess func(ctx context.Context, broker int32) bool
 	// SaveCopy returns nil when the broker's copy of the metadata has all earlier changes.
 	SaveCopy       func(ctx context.Context) error
 	ElectsEarly    func() bool         // the level of the cluster permits it
@@ -86,6 +88,7 @@ type Manager struct {
 	session     atomic.Pointer[session]
 	live        atomic.Pointer[liveSet]
 	expiredWait atomic.Pointer[expiredWait]
+	probes      sync.Map // the last probeResult of each broker
 
 	changing iolock.Mutex // held while parts are added or removed
 	mu       sync.Mutex

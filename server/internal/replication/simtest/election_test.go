@@ -13,11 +13,12 @@ import (
 
 func TestUncleanElectionWaitsForARunningBrokerThatIsSilent(t *testing.T) {
 	for name, row := range map[string]struct {
-		silence       time.Duration
-		options, want string // want has the id of the silent broker
+		silence       time.Duration // 0: the broker is paused, and loses its session
+		options, want string        // want has the id of the silent broker
 	}{
 		"it answers in time": {5 * time.Second, "", `"leader":%d`},
 		"it stays silent":    {time.Hour, "", "broker %d is running, but has not described"},
+		"it is paused":       {0, "", "broker %d is running, but has not described"},
 		"a dry run":          {time.Hour, " dry_run=true", "broker %d is running, but has not described"},
 		"with force":         {time.Hour, " force=true", `"silent":[%d]`},
 	} {
@@ -37,8 +38,13 @@ func TestUncleanElectionWaitsForARunningBrokerThatIsSilent(t *testing.T) {
 				longer.Start()
 				<-time.After(time.Minute)
 
-				c.Cut(empty.ID, longer.ID)
-				defer time.AfterFunc(row.silence, c.Heal).Stop()
+				if row.silence == 0 {
+					longer.Pause()
+					defer longer.Resume()
+				} else {
+					c.Cut(empty.ID, longer.ID)
+					defer time.AfterFunc(row.silence, c.Heal).Stop()
+				}
 				got := scenario.Query(empty, "CLUSTER ELECT t/0 unclean=true"+row.options)
 				if want := fmt.Sprintf(row.want, longer.ID); !strings.Contains(got, want) {
 					t.Errorf("got %s, want %s", got, want)
