@@ -121,7 +121,7 @@ func TestFormerPrimaryKeepsOnlyLogsThatContinue(t *testing.T) {
 
 func TestPartitionThatBothClustersHaveAddedDiffersEvenIfItIsTrimmed(t *testing.T) {
 	c := &comparison{own: viewedLog(logOf(5, 5)), source: viewedLog(logOf(0, 9)), handover: backup.Handover{Ends: offsets{}}}
-	expect(t, "the cause", c.compareLog(0).Cause, "this cluster has got further records, and has deleted them")
+	expect(t, "the cause", c.compareLog(0).Cause, "the former primary has got further records, and has deleted them")
 }
 
 func TestOffsetsInAnAttachedTopicFollowOrAreReported(t *testing.T) {

@@ -169,16 +169,16 @@ func (c *comparison) compareLog(id partition.ID) answer.PartitionDifference {
 	d.From = min(max(min(end, ownEnd, sourceEnd), own.Start), own.End)
 	switch {
 	case ownEnd < end:
-		d.Cause = fmt.Sprintf("this cluster has lost records below the handover at offset %d", end)
+		d.Cause = fmt.Sprintf("the former primary has lost records below the handover at offset %d", end)
 	case sourceEnd < end:
 		d.Cause = fmt.Sprintf("the new primary has lost records below the handover at offset %d", end)
 	case int(id) < len(h.Starts) && firstLive(own) < h.Starts[id]: // a copy would be trimmed to that start
 		d.Cause = fmt.Sprintf("the new primary lacked the records below offset %d at its promotion", h.Starts[id])
 		d.From = own.Start
 	case deleted(own, end).Without(deleted(source, end)) != nil:
-		d.Cause = "this cluster has deleted records that the new primary still has"
+		d.Cause = "the former primary has deleted records that the new primary still has"
 	case own.End > end && d.From == d.To:
-		d.Cause = "this cluster has got further records, and has deleted them"
+		d.Cause = "the former primary has got further records, and has deleted them"
 	}
 	return d
 }
