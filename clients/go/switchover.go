@@ -323,8 +323,9 @@ func (s *switcher) hindrances(c *switchSide) (obstacles, pending []string) {
 	obstacles = standby.Unforcible(standby.Obstacles)
 	switch {
 	case s.options.Force:
+		isCurrent := c.hasCheckedSince(s.begin) || s.other.state().Role == switchover.Fenced
 		for _, risk := range c.about(standby.Forcible...) {
-			if !slices.Contains(s.result.Warnings, risk) {
+			if isCurrent && !slices.Contains(s.result.Warnings, risk) {
 				s.result.Warnings = append(s.result.Warnings, risk)
 			}
 		}
@@ -380,7 +381,7 @@ func (s *switcher) take(ctx context.Context, move switchover.Move) (hasChanged b
 		s.reasons = nil
 		return true, nil
 	}
-	reasons := slices.Concat(c.mirror.Standby.Pending, c.mirror.Standby.Obstacles)
+	reasons := slices.Concat(c.mirror.Standby.Pending, c.mirror.Standby.Unforcible(c.mirror.Standby.Obstacles))
 	if len(reasons) == 0 && move.Action == switchover.Promote && c.mirror.Standby.Fence != move.Term {
 		reasons = []string{"its source has not confirmed the fence yet"}
 	}

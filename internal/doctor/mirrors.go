@@ -138,6 +138,8 @@ func topicFaults(m *answer.Mirror, details string) (faults []Fault) {
 			faults = append(faults, Fault{false, topic + " has stopped: " + t.Error,
 				"the copy may have records that the source lacks; save them and delete the copy to start again, or keep it: trunkline mirror promote " +
 					m.Name + " " + t.Name + " --force"})
+		case t.State == answer.MirrorRefused && m.Standby != nil: // the option topics would rule out a switchover
+			faults = append(faults, Fault{false, topic + " is not copied: " + t.Error, "remove the cause, such as a local topic with its name or subjects"})
 		case t.State == answer.MirrorRefused:
 			faults = append(faults, Fault{
 				false, topic + " is not copied: " + t.Error,

@@ -93,6 +93,9 @@ func (b *Broker) CreateTopic(ctx context.Context, name string, n NewTopic) (*Top
 		return nil, fault
 	}
 	if kept := b.topics.keptWithName(name); b.Mirrors().YieldsName(kept) {
+		if err := b.CheckTopic(ctx, name, new(n)); err != nil { // a refused request must leave the copy as it is
+			return nil, err
+		}
 		if err := b.Mirrors().renameKept(ctx, kept, clientRenameTime); err != nil {
 			return nil, err
 		}
@@ -347,6 +350,10 @@ func (tt *Table) checkNew(name string, n *NewTopic) error {
 	case !isInternal(name) && isInternal(address.Fold(name)): // even before that topic exists
 		return createFailed(name, fmt.Errorf("%w with %s", catalog.ErrCollision, GroupsTopic))
 	}
+	return tt.checkNewSubjects(name, n)
+}
+
+func (tt *Table) checkNewSubjects(name string, n *NewTopic) error {
 	n.Set.Stream = setting.ParseStream(n.Stream)
 	n.Set.ReadOnly = n.mirror.ReadOnly()
 	return tt.checkSubjects(name, n.Set)
@@ -355,14 +362,19 @@ func (tt *Table) checkNew(name string, n *NewTopic) error {
 // CheckTopic returns the reason why CreateTopic would refuse a topic with the default partitioner, as far as that is
 // known without a change. It completes the settings that n leaves to the broker.
 func (b *Broker) CheckTopic(ctx context.Context, name string, n *NewTopic) error {
-	if err := cmp.Or(address.ValidTopic(name), b.topics.checkNew(name, n)); err != nil {
+	check := b.topics.checkNew
+	replacesKept := b.Mirrors().YieldsName(b.topics.keptWithName(name))
+	if replacesKept {
+		check = b.topics.checkNewSubjects
+	}
+	if err := cmp.Or(address.ValidTopic(name), check(name, n)); err != nil {
 		return err
 	}
 	store, err := b.Metadata(ctx)
 	if err != nil {
 		return err
 	}
-	if err := catalog.CheckCollision(ctx, store, name); err != nil {
+	if err := catalog.CheckCollision(ctx, store, name); err != nil && !replacesKept {
 		return createFailed(name, err)
 	}
 	d, err := b.applyDefaults(ctx, name, n)

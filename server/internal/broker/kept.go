@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/restorelog"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -30,6 +32,9 @@ const (
 	mirrorRenameTime = time.Second
 	clientRenameTime = 3 * time.Second
 )
+
+// renamePause follows a failed step, such as a write that a concurrent request has made first.
+const renamePause = 50 * time.Millisecond
 
 const keptFeature = "the inactive copy of a deleted topic"
 
@@ -55,15 +60,19 @@ func (ms Mirrors) renameKept(ctx context.Context, t *Topic, patience time.Durati
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	err := ms.copyKept(ctx, t, time.Now().Add(patience))
-	if err == nil {
-		err = ms.deleteIf(ctx, t, func(now *Topic) bool { return now.Set.IsKept })
+	for until := time.Now().Add(patience); ; {
+		err := ms.copyKept(ctx, t, until)
+		if err == nil {
+			err = ms.deleteIf(ctx, t, func(now *Topic) bool { return now.Set.IsKept })
+		}
+		if err == nil || ms.restores.topics.LookupID(t.Meta.ID) == nil { // another request may have been faster
+			return nil
+		}
+		if time.Now().After(until) || backoff.Sleep(ctx, renamePause) != nil {
+			return errcode.New(errcode.StorageUnavailable,
+				fmt.Sprintf("the kept copy of the deleted topic %s is not renamed yet: %v", t.Meta.Name, err), "try again")
+		}
 	}
-	if err == nil || ms.restores.topics.LookupID(t.Meta.ID) == nil { // another request may have been faster
-		return nil
-	}
-	return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the kept copy of the deleted topic %s is not renamed yet: %v", t.Meta.Name, err),
-		"try again, or give up its records with trunkline topic rm")
 }
 
 // copyKept writes the records of a kept copy to the topic with its new name. An empty copy needs no such topic.
@@ -92,27 +101,36 @@ func (ms Mirrors) ensureRenamed(ctx context.Context, t *Topic) (*Topic, error) {
 		Mirror: t.Set.Mirror, Cluster: t.Meta.Mirror.Cluster, Source: t.Meta.ID, Deletion: mirroring.Deletion{IsDeleted: true},
 		Stopped: fmt.Sprintf("it has only a part of the records of the deleted topic %s", t.Meta.Name),
 	}
-	details := &backup.Topic{Name: t.Meta.Name, Plan: t.Meta.Plan}
-	for id := range partition.ID(t.Meta.Partitions) {
-		details.Logs = append(details.Logs, backup.Log{TTLsFrom: t.Meta.TTLsFrom[id], Transactions: t.UsesTransactions()})
-	}
+	n := renamedCopy(t)
+	n.mirror = state
 	changer := ms.restores.changer
 	for number := 1; ; number++ {
 		name := fmt.Sprintf("%s%.200s-%d", access.KeptPrefix, address.Fold(t.Meta.Name), number)
+		if t.IsRecording() {
+			n.Set.Subjects = name
+		}
 		renamed := ms.restores.topics.lookup([]byte(name))
 		var err error
 		if renamed == nil {
-			renamed, err = changer.ensure(ctx, name, func(ctx context.Context) (*Topic, error) {
-				return changer.createLocked(ctx, name, NewTopic{
-					Partitions: t.Meta.Partitions, Partitioner: t.Meta.Plan.By(), Storage: t.Meta.Store(),
-					Set: t.Set, Given: slices.Collect(maps.Keys(t.Set.Text())), Stream: t.Meta.Stream, mirror: state, details: details,
-				})
-			})
+			renamed, err = changer.ensure(ctx, name, func(ctx context.Context) (*Topic, error) { return changer.createLocked(ctx, name, n) })
 		}
 		if err != nil || renamed.Set.IsKept && renamed.Meta.Mirror.Source == t.Meta.ID {
 			return renamed, err
 		}
 	}
+}
+
+// renamedCopy describes a topic that only holds the records of t. After a promotion, the options of a stream would delete
+// messages that have no consumer, or repeat the sources, schedules and republishing of its successor.
+func renamedCopy(t *Topic) NewTopic {
+	n := NewTopic{
+		Partitions: t.Meta.Partitions, Partitioner: t.Meta.Plan.By(), Storage: t.Meta.Store(), Set: t.Set, Given: slices.Collect(maps.Keys(t.Set.Text())),
+		details: &backup.Topic{Name: t.Meta.Name, Plan: t.Meta.Plan, Logs: []backup.Log{{Transactions: t.UsesTransactions()}}},
+	}
+	if t.Set.IsExact() {
+		n.Stream = fmt.Appendf(nil, `{"exact":%q,"by_deletion":true}`, setting.Exact)
+	}
+	return n
 }
 
 // copyKeptLog completes one log of a renamed copy. It returns errRenaming if it has made progress, and the time is over.
@@ -124,13 +142,6 @@ func (ms Mirrors) copyKeptLog(ctx context.Context, t, renamed *Topic, id partiti
 	}
 	place := backup.Place{Topic: renamed.Meta.Name, TopicID: renamed.Meta.ID, Partition: id}
 	start, end := from.Log().LogStart(), from.HighWatermark()
-	note := backup.Log{End: end} // it must precede the records that it describes
-	if err := ms.backups.addNote(ctx, t, from, &note); err != nil {
-		return err
-	}
-	if fault := to.RestoreNote(ctx, note.Arrivals, note.Schedules); fault != nil {
-		return fault
-	}
 	w := restorelog.Writer{Write: ms.writeBody}
 	w.BytesMax, w.OffsetsMax, err = ms.restores.writeLimits(ctx, renamed)
 	if err != nil {

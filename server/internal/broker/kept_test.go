@@ -1,8 +1,11 @@
 package broker
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"sync"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -63,27 +66,54 @@ func TestRenameKeptMovesEachRecordOnce(t *testing.T) {
 	}
 }
 
-func TestRenameKeptKeepsStateThatRecordsDoNotShow(t *testing.T) {
+func TestRenameKeptKeepsRemovalsButNoOptionOfTheStream(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		r := mirroredTopic()
-		r.Stream = []byte(exactStream)
+		r.Stream = fmt.Appendf(nil, `{"exact":%q,"config":{"retention":"interest"}}`, setting.Exact)
 		_, err := f.Mirrors().Put(f.Context(), r, setting.Defaults())
 		f.must(err)
-		f.setState(func(m *catalog.Topic) {
-			m.Transactions = true
-			m.TTLsFrom = map[partition.ID]record.Offset{0: 2}
-		})
-		f.wantCode(f.part(0).RestoreNote(f.Context(), nil, backup.Schedules{Authors: []backup.Author{{Below: 3, Stored: "a", Acting: "b"}}}), "")
+		f.setState(func(m *catalog.Topic) { m.Transactions = true })
 		f.wantCode(f.writeRestored(0, 3, 0), "")
 		f.must(f.Mirrors().Remove(f.Context(), &mirroring.Removal{Place: f.place(), Removed: backup.Ranges{{From: 1, To: 2}}}))
 		markDeleted(f)
 		describe := func(t *Topic) string {
 			l, fault := f.Backups().Log(f.Context(), t.Meta.ID, 0)
 			f.wantCode(fault, "")
-			return fmt.Sprint(t.UsesTransactions(), t.Meta.TTLsFrom, l.Removed, l.Arrivals, l.Schedules)
+			return fmt.Sprint(t.UsesTransactions(), l.Removed)
 		}
 		want := describe(f.topic())
 		f.must(f.createSuccessor())
-		equal(f, "state", describe(f.topics.Lookup([]byte("__kept-t-1"))), want)
+		renamed := f.topics.Lookup([]byte("__kept-t-1"))
+		equal(f, "state", describe(renamed), want)
+		equal(f, "is a queue", renamed.Meta.IsQueue(), false)
+	})
+}
+
+func TestDryRunAndRefusedCreationLeaveAKeptCopyAlone(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		beginMirror(f)
+		markDeleted(f)
+		n := NewTopic{Set: setting.Defaults()}
+		f.must(f.CheckTopic(f.Context(), "t", new(n)))
+		n.Set.Replicas = 3
+		_, err := f.CreateTopic(f.Context(), "t", n)
+		equal(f, "is refused", err != nil, true)
+		equal(f, "end of the kept copy", f.part(0).HighWatermark(), 3)
+	})
+}
+
+func TestConcurrentCreationsRenameAKeptCopyOnce(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		beginMirror(f)
+		markDeleted(f)
+		errs := make([]error, 4)
+		var creations sync.WaitGroup
+		for i := range errs {
+			creations.Go(func() { errs[i] = f.createSuccessor() })
+		}
+		creations.Wait()
+		errs = slices.DeleteFunc(errs, func(err error) bool { return errors.Is(err, errcode.Of(errcode.TopicExists)) })
+		equal(f, "other outcomes", fmt.Sprint(errs), "[<nil>]")
+		equal(f, "topics", len(f.topics.All()), 2)
 	})
 }
