@@ -244,6 +244,9 @@ func (n *node) save(next state) error {
 	}
 	n.state = next
 	n.mesh.changed.raise()
+	if next.isFormer(n.members.name) { // its process could create files during the deletion
+		n.members.stop()
+	}
 	if err := next.removeFormerMembers(n.opt.Dir); err != nil {
 		n.log.Warn("cannot delete the former metadata files of this voter", "err", err)
 	}

@@ -95,12 +95,16 @@ func (s state) save(dir string) error {
 	return vfs.ReplaceFile(vfs.OS(), filepath.Join(dir, stateName), text, vfs.ReplaceOptions{Mode: vfs.Private, SyncDirs: 3})
 }
 
-// removeFormerMembers deletes the files of the members that a state with a confirmed seat no longer names.
+// isFormer reports whether a state with a confirmed seat no longer names a member.
+func (s state) isFormer(name memberName) bool {
+	return s.Confirmed.exists() && name != s.Confirmed.Member && name != s.Provisional.Member
+}
+
+// removeFormerMembers deletes the files of those members.
 func (s state) removeFormerMembers(dir string) error {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
-		name := memberName(e.Name())
-		if e.IsDir() && s.Confirmed.exists() && name != s.Confirmed.Member && name != s.Provisional.Member {
+		if e.IsDir() && s.isFormer(memberName(e.Name())) {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
 		}
 	}
