@@ -20,7 +20,7 @@ const (
 
 	recordsMax   = 10_000 // read from all partitions together, and also the number of checked keys
 	readBytesMax = 16 << 20
-	keyBytesMax  = 256 << 10 // of the checked keys, and also of the samples, so that they fit into one request
+	keyBytesMax  = 256 << 10 // limits the checked keys, and also the samples, so that they fit into one request
 	samplesMax   = 32        // for each partition
 )
 

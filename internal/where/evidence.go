@@ -15,10 +15,10 @@ type sightings uint8
 
 const (
 	sawRecord       sightings = 1 << iota // the part of a record was readable
-	sawDocument                           // that part was able to have the field
+	sawDocument                           // the part was able to have the field
 	sawField                              // the path has reached a value
-	sawNumber                             // that value was a number, or a string with a number
-	sawComparable                         // that value had the type of the condition's value
+	sawNumber                             // the value was a number, or a string with a number
+	sawComparable                         // the value had the type of the condition's value
 	sawNumberAsText                       // a string with a number was ordered as text, against something like 1,000
 )
 

@@ -83,7 +83,7 @@ type Browser struct {
 	Scopes            []string
 	UsesIDToken       bool   // the secret for Authenticate is the ID token, instead of the access token
 	HasSecret         bool   // the provider may require a client secret
-	PublicSecret      string // that secret, if the operator has chosen to publish it
+	PublicSecret      string // the client secret, if the operator has chosen to publish it
 }
 
 // Authenticator checks secrets. Its methods are called concurrently, and return when ctx ends.

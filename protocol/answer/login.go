@@ -42,7 +42,7 @@ type BrowserLogin struct {
 	UsesIDToken bool     `json:"uses_id_token"` // log in with the ID token, instead of the access token
 
 	HasSecret    bool   `json:"has_secret,omitempty"`    // the provider may require a client secret
-	PublicSecret string `json:"public_secret,omitempty"` // that secret, if the operator has published it
+	PublicSecret string `json:"public_secret,omitempty"` // the client secret, if the operator has published it
 }
 
 // Providers is the answer to CLUSTER PROVIDERS.

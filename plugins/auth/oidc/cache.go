@@ -38,8 +38,8 @@ type state struct {
 	keySet
 	keysRound       round // that downloaded keySet; 0: it is from the file
 	begun, finished round
-	downloadErr     error       // of the last round
-	skipped         skippedKeys // by the last request for keys
+	downloadErr     error       // the failure of the last round
+	skipped         skippedKeys // the keys that the last request has skipped
 	fileErr         error
 	replaced        chan struct{} // closed when there is a newer state
 }

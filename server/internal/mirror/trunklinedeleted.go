@@ -9,7 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
-// presence says what has become of the source topic of a copy.
+// presence is the state of the source topic of a copy.
 type presence int
 
 const (

@@ -29,7 +29,7 @@ type schemaFlags struct {
 	inHeader   bool
 	registry   *schema.Registry // nil: the part is published unchanged
 	encoders   map[schema.Choice]*schema.Encoder
-	line       decodedPart     // of the current line of --records
+	line       decodedPart     // the part in the current line of --records
 	hasIgnored bool            // a line of --records has this part decoded, and no schema is named
 	changed    int             // lines of --records whose part has got other bytes
 	doubt      string          // the first schema.Encoded.Doubt
