@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -47,6 +48,12 @@ const (
 	seriesGap = time.Second
 )
 
+// electionSeries has the findings about silent brokers that consecutive unclean elections share.
+type electionSeries struct {
+	expired atomic.Pointer[expiredWait]
+	probes  sync.Map // the last probeResult of each broker
+}
+
 // expiredWait notes the brokers for which an election has waited in vain.
 type expiredWait struct {
 	brokers []int32
@@ -57,7 +64,7 @@ type expiredWait struct {
 func (p *part) awaitCandidates(ctx context.Context) (a *assignment, logs []description, silent []int32, _ *errcode.Error) {
 	begin := time.Now()
 	var expired []int32
-	if last := p.m.expiredWait.Load(); last != nil && begin.Sub(last.ended) < seriesGap {
+	if last := p.m.series.expired.Load(); last != nil && begin.Sub(last.ended) < seriesGap {
 		expired = slices.Clone(last.brokers)
 	}
 	isAwaited := func(broker int32) bool { return !slices.Contains(expired, broker) }
@@ -78,7 +85,7 @@ func (p *part) awaitCandidates(ctx context.Context) (a *assignment, logs []descr
 	}
 	expired = append(expired, silent...)
 	slices.Sort(expired)
-	p.m.expiredWait.Store(&expiredWait{slices.Compact(expired), time.Now()})
+	p.m.series.expired.Store(&expiredWait{slices.Compact(expired), time.Now()})
 	return a, logs, silent, nil
 }
 
@@ -102,11 +109,11 @@ type probeResult struct {
 
 func (m *Manager) hasProcess(ctx context.Context, broker int32) bool {
 	begin := time.Now()
-	if last, ok := m.probes.Load(broker); ok && begin.Before(last.(probeResult).expires) {
+	if last, ok := m.series.probes.Load(broker); ok && begin.Before(last.(probeResult).expires) {
 		return last.(probeResult).hasProcess
 	}
 	hasProcess := m.opt.HasProcess(ctx, broker)
-	m.probes.Store(broker, probeResult{hasProcess, time.Now().Add(probeShare * time.Since(begin))})
+	m.series.probes.Store(broker, probeResult{hasProcess, time.Now().Add(probeShare * time.Since(begin))})
 	return hasProcess
 }
 

@@ -85,10 +85,9 @@ type Manager struct {
 	due          due
 	presumedDead presumedDead
 
-	session     atomic.Pointer[session]
-	live        atomic.Pointer[liveSet]
-	expiredWait atomic.Pointer[expiredWait]
-	probes      sync.Map // the last probeResult of each broker
+	session atomic.Pointer[session]
+	live    atomic.Pointer[liveSet]
+	series  electionSeries
 
 	changing iolock.Mutex // held while parts are added or removed
 	mu       sync.Mutex
