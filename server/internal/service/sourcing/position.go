@@ -83,7 +83,7 @@ func copiedOffsets(state *bridging.Source, next record.Offset) map[string]record
 	for id, end := range state.Shared {
 		all[id] = min(end, next)
 	}
-	all[state.Origin] = next // last, because a topic is its own ancestor after a switchover and the way back
+	all[state.Origin] = next // last, because version 0.6.0 has stored the origin in Shared too
 	return all
 }
 
@@ -118,6 +118,7 @@ func (h *history) shared() map[string]record.Offset {
 			all[a.ID] = a.Ends[h.partition]
 		}
 	}
+	delete(all, h.topicID) // a topic is its own ancestor after a switchover and the way back
 	return all
 }
 

@@ -53,3 +53,11 @@ func TestNoteGapCountsEachOffsetOnce(t *testing.T) {
 		t.Errorf("got %+v", state)
 	}
 }
+
+func TestResumeIgnoresThatAnOriginIsItsOwnAncestor(t *testing.T) {
+	h := history{topicID: "b", end: 9, ancestors: []bridging.Ancestor{{ID: "b", Ends: []record.Offset{5}}, {ID: "a", Ends: []record.Offset{9}}}}
+	r, fault := h.resume(bridging.Source{Origin: "a", Shared: map[string]record.Offset{"a": 2, "b": 5}}, 9, 0)
+	if _, hasItself := r.state.Shared["b"]; fault != nil || r.next != 9 || hasItself {
+		t.Errorf("got %+v and %v", r, fault)
+	}
+}
