@@ -270,6 +270,7 @@ func (e *encoding) useDecoded(line []byte, m *trunkline.Message) error {
 		KeyID        int             `json:"key_schema_id"`
 		KeyGUID      string          `json:"key_schema_guid"`
 		KeyMessage   string          `json:"key_message"`
+		PlainValue   json.RawMessage `json:"value"`
 		Value        json.RawMessage `json:"value_decoded"`
 		ValueBase64  string          `json:"value_base64"`
 		ValueID      int             `json:"value_schema_id"`
@@ -281,7 +282,8 @@ func (e *encoding) useDecoded(line []byte, m *trunkline.Message) error {
 			return fmt.Errorf("%w: a schema id must be a number, and a GUID must be a string", lines.ErrNoRecord)
 		}
 	}
-	if m.Value == nil && (l.Value != nil || l.ValueBase64 != "") {
+	isTombstone := m.Value == nil && l.PlainValue != nil // a null in value_base64 only drops the old bytes
+	if isTombstone && (l.Value != nil || l.ValueBase64 != "") {
 		e.nulled++
 		l.Value = nil
 		m.Headers = slices.DeleteFunc(m.Headers, func(h trunkline.Header) bool { return h.Name == schema.HeaderOf("value") })
