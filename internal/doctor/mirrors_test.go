@@ -80,6 +80,24 @@ func TestMirrorReportsRoles(t *testing.T) {
 	}
 }
 
+func TestMirrorAdvisesAStandbyToPromoteOnlyAKeptCopy(t *testing.T) {
+	for name, row := range map[string]struct {
+		failure string
+		topic   answer.MirrorTopic
+	}{
+		"a wrong login": {failure: "e"},
+		"stopped":       {topic: answer.MirrorTopic{State: "stopped"}},
+		"refused":       {topic: answer.MirrorTopic{State: "refused"}},
+		"kept":          {topic: answer.MirrorTopic{State: "stopped", IsKept: true}},
+	} {
+		var d Report
+		d.mirror(&answer.Mirror{Error: row.failure, Topics: []answer.MirrorTopic{row.topic}, Standby: &answer.Standby{Role: "standby", PeerRole: "primary"}})
+		if len(d.findings) != 1 || strings.Contains(d.findings[0].Fix, "mirror promote") != row.topic.IsKept {
+			t.Errorf("%s: got %v", name, d.findings)
+		}
+	}
+}
+
 type serverWithoutMirrors struct{}
 
 func (serverWithoutMirrors) Ask(context.Context, request.Admin) (any, error) {

@@ -2,6 +2,7 @@ package standby
 
 import (
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
@@ -96,4 +97,18 @@ func TestCopyKeepsRecordsWhoseFilesTheSourceHasLostUntilATrim(t *testing.T) {
 	p.await("has lost its files")
 	p.atPrimary("trunkline topic trim t/0@4 --yes")
 	p.eventually("! trunkline get t/0@0")
+}
+
+func TestForcedPromotionAfterARestartBeginsWithTheRiskAndNamesTheAge(t *testing.T) {
+	p := start(t)
+	p.atPrimary("trunkline pub t 1")
+	p.link()
+	p.awaitSameRecords("t")
+	p.primary.Kill()
+	p.standby.Term()
+	p.standby.Restart()
+	out := p.run("trunkline mirror promote primary --force", "accepts writes until it is fenced", "its last record is from")
+	if strings.Index(out, "accepts writes until it is fenced") > strings.Index(out, "may be missing") {
+		t.Errorf("the risk of two primaries is not the first warning:\n%s", out)
+	}
 }
