@@ -117,12 +117,16 @@ func (m *Manager) hasProcess(ctx context.Context, broker int32) bool {
 	return hasProcess
 }
 
-// errSilent refuses an unclean election that could delete the records of running brokers.
-func errSilent(name string, silent []int32) *errcode.Error {
+// errSilent refuses an unclean election that could delete the records of running brokers. Force needs another
+// replica that has answered.
+func errSilent(name string, silent []int32, canForce bool) *errcode.Error {
 	var all []string
 	for _, broker := range silent {
 		all = append(all, fmt.Sprintf("broker %d is running, but has not described its replica of %s", broker, name))
 	}
-	return errcode.New(errcode.StorageUnavailable, strings.Join(all, "; "),
-		"try again when it has opened its logs, or add --force (force=true) to delete the records that only a silent broker has")
+	hint := "try again when it has opened its logs, or start another broker that has a replica"
+	if canForce {
+		hint = "try again when it has opened its logs, or add --force (force=true) to delete the records that only a silent broker has"
+	}
+	return errcode.New(errcode.StorageUnavailable, strings.Join(all, "; "), hint)
 }

@@ -87,7 +87,7 @@ func (p *part) electLongest(ctx context.Context) {
 	a := p.assignment.Load()
 	logs, silent := p.candidates(ctx, a)
 	if len(silent) > 0 {
-		p.log.Debug("partition has no leader yet", "err", errSilent(p.served.Address(), silent))
+		p.log.Debug("partition has no leader yet", "err", errSilent(p.served.Address(), silent, len(logs) > 0))
 		return
 	}
 	for _, one := range a.InSync {
@@ -126,7 +126,7 @@ func (m *Manager) ElectUnclean(ctx context.Context, id catalog.PartID, dryRun, f
 	case fault != nil:
 		return Election{}, fault
 	case len(silent) > 0 && (!force || len(logs) == 0):
-		return Election{}, errSilent(name, silent)
+		return Election{}, errSilent(name, silent, len(logs) > 0)
 	case len(logs) == 0:
 		return Election{}, errcode.New(errcode.StorageUnavailable, "no replica of "+name+" is available",
 			fmt.Sprintf("start one of the brokers %v", a.Replicas))
