@@ -22,7 +22,7 @@ func (d *Report) owners(ctx context.Context) {
 	for _, w := range stopped.Owned {
 		switch w.Kind {
 		case answer.WorkSchedules, answer.WorkDeadLetters: // no message may be waiting yet
-			d.Warn("owners", w.Repair, "%s will be stuck: %s", w, w.Error)
+			d.Warn("owners", w.Repair, "%s are stuck as soon as any are due: %s", w, w.Error)
 		case answer.WorkTransform:
 			d.Fail("owners", w.Repair, "%s rejects publishers who may not produce to its results: %s", w, w.Error)
 		default:

@@ -43,6 +43,6 @@ func (hc *HealthCheck) addRepublishing(f *findings) {
 	}
 	slices.Sort(paused)
 	slices.Sort(dropped)
-	f.add(problemRepublishPaused, true, paused, "give the stream's owner the permission, or update the stream as a user who has it")
+	f.add(problemRepublishPaused, true, paused, "update the stream as a user who has the permission, or give it to the owner if that user still exists")
 	f.add(problemRepublishDropped, false, dropped, "subscribers can read the missing messages from the stream; see docs/reference/stream-flows.md")
 }

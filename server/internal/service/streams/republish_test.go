@@ -112,6 +112,9 @@ func TestRepublishingPausesWhileOwnerLacksPermission(t *testing.T) {
 			if strings.HasSuffix(problem.Kind, "republishing") {
 				problems = append(problems, problem.Kind)
 			}
+			if problem.Kind == "paused_republishing" && !strings.HasPrefix(problem.Fix, "update the stream") {
+				t.Errorf("the advice %q does not begin with the repair that also works for a removed owner", problem.Fix)
+			}
 		}
 		expect(t, row.rules, strings.Join(problems, " "), row.problems)
 	}
