@@ -55,7 +55,7 @@ type Switchover struct {
 	// Kept and PeerKept name the copies of deleted topics, which stay read-only in this cluster and in the other cluster.
 	Kept        []string     `json:"kept,omitempty"`
 	PeerKept    []string     `json:"peer_kept,omitempty"`
-	Differences []Difference `json:"differences,omitempty"` // of the other cluster
+	Differences []Difference `json:"differences,omitempty"` // of the other cluster; a dry run has those that are known so far
 	Warnings    []string     `json:"warnings,omitempty"`
 }
 
@@ -84,7 +84,7 @@ func (c *Client) SwitchOver(ctx context.Context, name string, other *Client, o S
 		}
 		return s.result, fmt.Errorf("switchover of mirror %s: %w%s", name, err, s.aftermath())
 	}
-	if len(s.result.Differences) > 0 {
+	if isPlan := o.DryRun && len(s.result.Steps) > 0; len(s.result.Differences) > 0 && !isPlan {
 		return s.result, ErrDiverged
 	}
 	return s.result, nil
@@ -291,6 +291,9 @@ func (s *switcher) check(move switchover.Move) (reasons []string, _ error) {
 		}
 	}
 	if s.target.state().Role != switchover.Standby {
+		if s.options.DryRun && s.lacksComparison() && s.other.mirror.Error == "" && time.Since(s.begin) < firstCheckPatience {
+			return s.other.about("its topics are being compared"), nil
+		}
 		return nil, nil
 	}
 	sides := []*switchSide{&s.target}
@@ -315,6 +318,23 @@ func (s *switcher) check(move switchover.Move) (reasons []string, _ error) {
 		}
 	}
 	return reasons, nil
+}
+
+// lacksComparison reports whether a primary that has returned after a forced promotion has yet to report its differences.
+func (s *switcher) lacksComparison() bool {
+	isSplit := s.target.state().Role == switchover.Primary && s.other.state().Role == switchover.Primary
+	return isSplit && (!s.other.hasCheckedSince(s.begin) || len(s.other.mirror.Standby.Pending) > 0)
+}
+
+// inactiveWarnings names the topics of the target that the other cluster did not have after a failover.
+func (s *switcher) inactiveWarnings() (all []string) {
+	for _, d := range s.target.mirror.Standby.Differences {
+		if s.target.mirror.Keeps(d.Topic) {
+			all = append(all, fmt.Sprintf("topic %s stays inactive and is not in backups, although no other cluster may have its records; "+
+				"save them, or activate it after the switchover with trunkline mirror promote %s %[1]s --force", d.Topic, s.target.name))
+		}
+	}
+	return s.target.about(all...)
 }
 
 // hindrances returns what refuses and what delays the switchover in one cluster. The risks that Force accepts become warnings.
@@ -393,6 +413,13 @@ func (s *switcher) take(ctx context.Context, move switchover.Move) (hasChanged b
 func (s *switcher) plan() error {
 	states := map[*switchSide]switchover.State{&s.target: s.target.state(), &s.other: s.other.state()}
 	s.result.Warnings = append(s.result.Warnings, s.target.about(s.target.mirror.Warnings...)...)
+	if !s.options.Abandon {
+		s.result.Differences = s.other.mirror.Standby.Differences
+		s.result.Warnings = append(s.result.Warnings, s.inactiveWarnings()...)
+	}
+	if s.lacksComparison() {
+		s.result.Warnings = append(s.result.Warnings, s.other.about("it has not compared all its topics, so the switchover may find further differences")...)
+	}
 	for {
 		move, err := s.next(states[&s.target], states[&s.other])
 		if err != nil || move == (switchover.Move{}) {
@@ -423,7 +450,7 @@ func (s *switcher) conclude(ctx context.Context) error {
 	if m.Error != "" || m.Standby.PeerRole == "" {
 		warnings = append(warnings, cmp.Or(m.Error, "it has not checked its source yet, so trunkline mirror info may show further differences"))
 	}
-	s.result.Warnings = slices.Concat(s.result.Warnings, s.target.about(s.target.mirror.Warnings...), s.other.about(warnings...))
+	s.result.Warnings = slices.Concat(s.result.Warnings, s.target.about(s.target.mirror.Warnings...), s.inactiveWarnings(), s.other.about(warnings...))
 	return nil
 }
 

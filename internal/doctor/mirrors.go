@@ -115,12 +115,31 @@ func standbyFaults(m *answer.Mirror, details string) (faults []Fault) {
 		faults = append(faults, Fault{false, "no switchover is possible: " + obstacle, details})
 	}
 	for _, d := range s.Differences {
-		faults = append(faults, Fault{
-			false, "topic " + words.Name(d.Topic) + " differs from the new primary, and does not follow it",
-			"save its records with the command that trunkline mirror info " + m.Name + " shows, and delete the topic here to copy it again",
-		})
+		faults = append(faults, differenceFault(m, d.Topic))
 	}
 	return faults
+}
+
+// differenceFault describes a topic that a former primary had at a failover. That cluster may be the primary again.
+func differenceFault(m *answer.Mirror, name string) Fault {
+	topic := "topic " + words.Name(name)
+	save := "save its records with the command that trunkline mirror info " + m.Name + " shows, and delete the topic here"
+	if !m.Keeps(name) {
+		return Fault{false, topic + " differs from the new primary, and does not follow it", save + " to copy it again"}
+	}
+	if m.Standby.Role == string(switchover.Primary) {
+		save += ", or activate it: trunkline mirror promote " + m.Name + " " + name + " --force"
+	}
+	return Fault{false, topic + " is inactive and not in backups, because the other cluster did not have it after a failover", save}
+}
+
+// keptAdvice returns what an operator can do with a kept copy.
+func keptAdvice(m *answer.Mirror, name string) string {
+	advice := "delete the copy with trunkline topic rm, or make it a topic of this cluster: trunkline mirror promote " + m.Name + " " + name + " --force"
+	if m.Standby != nil && switchover.Role(m.Standby.Role).Follows() {
+		advice += "; it then accepts writes in this standby, records only its own name, and keeps a topic of that name from being copied"
+	}
+	return advice
 }
 
 func topicFaults(m *answer.Mirror, details string) (faults []Fault) {
@@ -129,8 +148,7 @@ func topicFaults(m *answer.Mirror, details string) (faults []Fault) {
 		switch {
 		case m.Standby != nil && slices.ContainsFunc(m.Standby.Differences, func(d answer.Difference) bool { return d.Topic == t.Name }):
 		case t.IsKept:
-			faults = append(faults, Fault{false, topic + " has stopped: " + t.Error,
-				"delete the copy with trunkline topic rm, or make it a topic of this cluster: trunkline mirror promote " + m.Name + " " + t.Name + " --force"})
+			faults = append(faults, Fault{false, topic + " has stopped: " + t.Error, keptAdvice(m, t.Name)})
 		case t.State == answer.MirrorStopped && m.Standby != nil: // after a promotion, both clusters would accept its records
 			faults = append(faults, Fault{false, topic + " has stopped: " + t.Error,
 				"the copy may have records that the source lacks; save them with trunkline sub before you delete the copy"})

@@ -57,7 +57,8 @@ func (r ReadOnly) CheckWritable(name string) *errcode.Error {
 	case r.IsFenced:
 		return ErrFenced("topic "+name+" is read-only", r.Mirror)
 	case r.IsKept:
-		return errcode.New(errcode.TopicMirrored, fmt.Sprintf("topic %s was deleted, and mirror %s keeps a read-only copy", name, r.Mirror),
+		return errcode.New(errcode.TopicMirrored,
+			fmt.Sprintf("topic %s was deleted or lost in a failover, and mirror %s keeps a read-only copy", name, r.Mirror),
 			"create the topic again in the primary cluster, or delete the copy with trunkline topic rm")
 	}
 	hint := "use the cluster that is the source of the mirror"

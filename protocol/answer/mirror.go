@@ -47,6 +47,11 @@ type Mirror struct {
 	IsSourceTrunkline bool `json:"source_is_trunkline,omitempty"`
 }
 
+// Keeps reports whether a topic of the mirror is a kept copy.
+func (m *Mirror) Keeps(topic string) bool {
+	return slices.ContainsFunc(m.Topics, func(t MirrorTopic) bool { return t.Name == topic && t.IsKept })
+}
+
 // Standby describes the roles of two Trunkline clusters, as the mirror of one cluster sees them.
 type Standby struct {
 	Cluster string `json:"cluster"` // the id of the cluster that answers

@@ -92,7 +92,7 @@ func (b *backingUp) attempt(ctx context.Context) (*run, error) {
 		b.note("topic %s is left out, because its restore is incomplete", name)
 	}
 	for _, name := range all.Kept {
-		b.note("topic %s is left out, because it is the inactive copy of a deleted topic", name)
+		b.note("topic %s is left out, because it is the inactive copy of a topic that was deleted, or lost in a failover; see trunkline doctor", name)
 	}
 	for _, t := range all.Topics {
 		if !plainName.MatchString(t.ID) {

@@ -40,9 +40,9 @@ const keptFeature = "the inactive copy of a deleted topic"
 
 var errRenaming = errors.New("its records are still being copied")
 
-// keptWithName returns the kept copy that would give its name to a new topic, or nil.
+// keptWithName returns the kept copy whose name a new topic would need, or nil.
 func (tt *Table) keptWithName(name string) *Topic {
-	if t := tt.LookupFolded(address.Fold(name)); t != nil && t.Meta.Mirror.YieldsName() {
+	if t := tt.LookupFolded(address.Fold(name)); t != nil && t.Meta.Mirror.IsKept() {
 		return t
 	}
 	return nil
@@ -50,7 +50,7 @@ func (tt *Table) keptWithName(name string) *Topic {
 
 // YieldsName reports whether a client can create a topic in place of t, which may be nil.
 func (ms Mirrors) YieldsName(t *Topic) bool {
-	return t != nil && t.Meta.Mirror.YieldsName() && !ms.links.Follows(t.Set.Mirror) && ms.links.Fence() == ""
+	return t != nil && t.Meta.Mirror.IsKept() && !ms.links.Follows(t.Set.Mirror) && ms.links.Fence() == ""
 }
 
 // renameKept frees the name of a kept copy.

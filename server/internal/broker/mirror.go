@@ -116,7 +116,7 @@ func (ms Mirrors) create(ctx context.Context, r *mirroring.Topic, set setting.To
 	if fault := rs.levels.Prepare(Level8, "a mirror"); fault != nil {
 		return nil, fault
 	}
-	if kept := rs.topics.keptWithName(r.Name); kept != nil {
+	if kept := rs.topics.keptWithName(r.Name); kept != nil && kept.Meta.Mirror.YieldsName() {
 		if err := ms.renameKept(ctx, kept, mirrorRenameTime); err != nil {
 			return nil, err
 		}
@@ -288,13 +288,15 @@ func (ms Mirrors) Promote(ctx context.Context, t *Topic, sourceEnds []record.Off
 }
 
 // yieldSubjects lets a copy record only its own name if another topic has taken one of its subjects. Among copies that follow
-// their sources, the copy that is promoted first keeps the subjects.
+// their sources, the copy that is promoted first keeps the subjects. A kept copy in a standby always yields, because
+// the primary may give its subjects to a new topic.
 func (ms Mirrors) yieldSubjects(ctx context.Context, t *Topic) error {
 	set := t.Set
 	if set.IsKept || t.Meta.Mirror.Stopped != "" {
 		set.ReadOnly = setting.ReadOnly{}
 	}
-	if set.Subjects == "" || ms.restores.topics.checkSubjects(t.Meta.Name, set) == nil {
+	belongToPrimary := t.Set.IsKept && ms.links.Follows(t.Set.Mirror)
+	if set.Subjects == "" || !belongToPrimary && ms.restores.topics.checkSubjects(t.Meta.Name, set) == nil {
 		return nil
 	}
 	return ms.alter(ctx, t, Alteration{Settings: func(now *setting.Topic) *errcode.Error {

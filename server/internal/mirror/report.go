@@ -168,6 +168,9 @@ func (t *topic) describeLogs(d *answer.MirrorTopic) {
 	case !t.isStill():
 		d.State = answer.MirrorSynced
 		d.Pending = "the source may still receive records; stop its producers"
+		if t.local.State.Cluster != "" { // the normal state of a standby
+			d.Pending = "the source may still receive records, which delays only trunkline mirror promote"
+		}
 	default:
 		d.State = answer.MirrorSynced
 		d.Pending = t.pending

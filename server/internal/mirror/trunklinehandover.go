@@ -145,6 +145,9 @@ func (c *comparison) failure() string {
 	return ""
 }
 
+// ifDeletedThere completes a cause. The handover of a topic is deleted with it, so it is unknown which records were copied.
+const ifDeletedThere = "; if the topic was deleted there, its records may have been copied and processed, so check before you publish them again"
+
 // compareLog returns the offsets that may have records which only this cluster has. A Cause means that the log differs
 // below the handover too.
 func (c *comparison) compareLog(id partition.ID) answer.PartitionDifference {
@@ -152,13 +155,13 @@ func (c *comparison) compareLog(id partition.ID) answer.PartitionDifference {
 	d := answer.PartitionDifference{Partition: int32(id), From: own.Start, To: own.End}
 	switch {
 	case c.source == nil:
-		d.Cause = "the new primary has no such topic"
+		d.Cause = "the new primary has no such topic" + ifDeletedThere
 		return d
 	case int32(id) >= c.source.Plan.Partitions:
 		d.Cause = "the new primary has no such partition"
 		return d
 	case h.Ends == nil && own.End > 0:
-		d.Cause = "the topic of the new primary does not continue this topic"
+		d.Cause = "the topic of the new primary does not continue this topic" + ifDeletedThere
 		return d
 	}
 	source := c.source.log(id)
@@ -243,7 +246,7 @@ func (c *comparison) found() (all []answer.PartitionDifference) {
 	return all
 }
 
-var errDiffers = errStopped("it has changed here since the source was promoted, and trunkline mirror info lists the differences")
+var errDiffers = errStopped("it differs between the clusters since the source was promoted, and trunkline mirror info lists the differences")
 
 // adopt turns a local topic into a copy.
 func (s *trunklineSource) adopt(ctx context.Context, c *comparison) error {

@@ -183,8 +183,11 @@ func (s *trunklineSource) completeReport(report *mirroring.Report, topics []*top
 		report.Warnings = append(report.Warnings, "the source was promoted, and both clusters accept writes; "+
 			"make this cluster the standby with trunkline mirror switchover at the source")
 	case s.isSplit():
-		report.Warnings = append(report.Warnings, "the former primary runs, and both clusters accept writes; "+
-			"make it the standby with trunkline mirror switchover "+s.config.Name+", for which it needs an entry for this cluster")
+		text := "the former primary runs, and both clusters accept writes; make it the standby with trunkline mirror switchover " + s.config.Name
+		if d.PeerRole == "" {
+			text += ", for which it needs an entry for this cluster"
+		}
+		report.Warnings = append(report.Warnings, text)
 	}
 	s.describeFollowing(report)
 	if !s.link.Role.Follows() {

@@ -242,6 +242,9 @@ func describeCopy(t *broker.Topic, d answer.MirrorTopic, failure string) answer.
 		if t.Set.Stream.Config.MarkerTTL > 0 {
 			text += ", except for the markers of expired keys, which the source writes by itself"
 		}
+		if t.Set.Stream.Config.Schedules {
+			text += ", but not the messages that schedules have written, because the schedules run here too"
+		}
 		d.Warnings = append(d.Warnings, text)
 	}
 	if state.Altered {

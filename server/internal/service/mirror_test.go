@@ -1,6 +1,7 @@
 package service
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -80,5 +81,15 @@ func TestForcedPromotionReportsThatOmissionsAreUnknownWithoutACheck(t *testing.T
 		if isUnknown := !hasCheck(&d); isUnknown != row.want {
 			t.Errorf("%s: got %t", name, isUnknown)
 		}
+	}
+}
+
+func TestGrownSourceDoesNotAdviseRepeatingScheduledMessages(t *testing.T) {
+	promoted := new(broker.Topic)
+	promoted.Meta.Mirror.Ends = []record.Offset{1}
+	promoted.Set.Stream.Config.Schedules = true
+	d := describeCopy(promoted, answer.MirrorTopic{Name: "S", SourceEnds: []record.Offset{2}}, "")
+	if len(d.Warnings) != 1 || !strings.Contains(d.Warnings[0], "not the messages that schedules have written") {
+		t.Errorf("got %q", d.Warnings)
 	}
 }

@@ -198,10 +198,7 @@ func (a mirrorAdmin) promoteAll(ctx context.Context, m *answer.Mirror, force boo
 		promoted++
 		result.Promoted = append(result.Promoted, d.Name)
 		result.Warnings = append(result.Warnings, aboutTopic(d.Name, slices.Concat(d.Warnings, d.Notes)...)...)
-		if t.Current().Set.Subjects != t.Set.Subjects {
-			result.Warnings = append(result.Warnings,
-				aboutTopic(d.Name, "it records only its own name, because another topic overlaps with "+t.Set.Subjects)...)
-		}
+		result.Warnings = append(result.Warnings, aboutTopic(d.Name, a.nameWarnings(t)...)...)
 		if force {
 			result.Warnings = append(result.Warnings, aboutTopic(d.Name, mayBeMissing(m, &d, ends)+age)...)
 			isChecked = isChecked && hasCheck(&d)
@@ -217,6 +214,19 @@ func (a mirrorAdmin) promoteAll(ctx context.Context, m *answer.Mirror, force boo
 			"recent committed offsets, deletions and topics may be missing too, and a transaction may be copied only in part")
 	}
 	slices.Sort(result.Promoted)
+}
+
+// nameWarnings describes what a promotion means for the name and the subjects of a copy. t is from before the promotion.
+func (a mirrorAdmin) nameWarnings(t *broker.Topic) (all []string) {
+	cause := "another topic overlaps with "
+	if t.Set.IsKept && a.broker.Links().Follows(t.Set.Mirror) {
+		all = append(all, "it accepts writes although this cluster is a standby, and a new topic of the primary with its name will not be copied")
+		cause = "the primary may give another topic the subjects "
+	}
+	if t.Current().Set.Subjects != t.Set.Subjects {
+		all = append(all, "it records only its own name, because "+cause+t.Set.Subjects)
+	}
+	return all
 }
 
 // sourceWarnings names the sources of promoted streams that do not continue by themselves.

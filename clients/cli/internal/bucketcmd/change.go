@@ -66,7 +66,11 @@ func (cs *commands) change(ctx context.Context, c *trunkline.Client, change nats
 		return err
 	}
 	if ack.Durability == trunkline.DurabilityLive { // no topic records the subject
-		return natsbucket.Unknown(natsbucket.Keys(change.Bucket))
+		bucket := natsbucket.Keys(change.Bucket)
+		if t, err := c.TopicInfo(ctx, bucket.Topic); err == nil && t.IsKept {
+			return natsbucket.Kept(bucket)
+		}
+		return natsbucket.Unknown(bucket)
 	}
 	receipt := change.Receipt(ack.Offset)
 	if cs.shell.JSON {

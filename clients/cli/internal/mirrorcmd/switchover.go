@@ -182,6 +182,9 @@ func (s *switchover) summary(r trunkline.Switchover) string {
 		return "nothing to abandon: the other cluster is not fenced"
 	case len(r.Steps) == 0:
 		return "already done: " + done
+	case s.options.DryRun && len(r.Differences) > 0:
+		return "nothing was changed; the command would take these steps, and then exit with 1 because of the differences below:\n  " +
+			strings.Join(r.Steps, "\n  ")
 	case s.options.DryRun:
 		return "the checks have passed, and nothing was changed; the command would:\n  " + strings.Join(r.Steps, "\n  ")
 	case s.options.Abandon:

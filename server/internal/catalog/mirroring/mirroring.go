@@ -106,7 +106,7 @@ func (s *State) LacksSource() bool {
 // IsKept reports whether the topic is an inactive copy, which is promoted only by its name.
 func (s *State) IsKept() bool { return s.IsReadOnly() && s.LacksSource() }
 
-// YieldsName reports whether a new topic may take the name of the copy. The list of differences needs the names of its topics.
+// YieldsName reports whether a new copy may take the name of this copy. The list of differences needs the names of its topics.
 func (s *State) YieldsName() bool { return s.IsKept() && s.Differences == nil }
 
 // ReadOnly returns the derived settings of the topic.

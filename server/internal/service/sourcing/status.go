@@ -105,6 +105,9 @@ func (r *Runner) describe(t *broker.Topic) (all []Status) {
 		status := Status{Stream: t.Meta.Name, Source: config}
 		status.addGaps(t.Meta.Bridging.Flows)
 		origin := r.broker.Topics().LookupFolded(config.Name)
+		if origin != nil && origin.Set.IsKept { // no source reads it
+			origin = nil
+		}
 		var next []record.Offset
 		var worst trouble
 		if i := slices.IndexFunc(running, func(s *source) bool { return s.key == config.Key() }); i >= 0 {

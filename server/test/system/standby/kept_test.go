@@ -1,6 +1,8 @@
 package standby
 
 import (
+	"io"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -125,5 +127,74 @@ func TestNameOfADeletedTopicIsAnOrdinarySubjectAfterASwitchover(t *testing.T) {
 	scenario.Must(t, err)
 	if string(m.Data) != "request" {
 		t.Errorf("the service has got %q, want the request", m.Data)
+	}
+}
+
+func TestTopicsThatAFailoverLeavesOutAreNamedAndYieldTheirNames(t *testing.T) {
+	p := start(t)
+	for _, name := range []string{"X", "R"} {
+		scenario.DeclareStream(t, p.primary, "CREATE", name, `"subjects":["`+name+`.*"]`)
+		p.atPrimary("trunkline pub " + name + ".a copied")
+	}
+	p.link()
+	p.primary.Kill()
+	p.run("trunkline mirror promote primary --force; trunkline topic rm X --yes; trunkline topic rm R --yes; trunkline pub R new")
+	p.primary.Restart()
+	p.atPrimary("trunkline pub Y only-in-old")
+	out := p.run("trunkline mirror switchover primary --dry-run", "exit with 1", "sub Y/0@0", "sub R/0@0", "may have been copied and processed")
+	if strings.Contains(out, "checks have passed") || strings.Contains(out, "needs an entry") {
+		t.Error(out)
+	}
+	p.run("! trunkline mirror switchover primary; trunkline topic rm R --yes -s $PRIMARY")
+	p.eventually("trunkline get R/0@0 -s $PRIMARY", "new")
+	for _, flag := range []string{"--dry-run", ""} {
+		p.run("trunkline mirror switchover standby -s $PRIMARY "+flag, "topic X stays inactive", "topic Y stays inactive")
+	}
+	p.run("trunkline backup saved -s $PRIMARY", "topic Y is left out", "lost in a failover")
+	p.run("trunkline doctor -s $PRIMARY || true", "topic Y is inactive and not in backups", "mirror promote standby Y --force")
+
+	scenario.DeclareStream(t, p.primary, "CREATE", "ALL", `"sources":[{"name":"Y"}]`)
+	scenario.AwaitStream(t, p.primary, "ALL", "the origin Y does not exist", `"lag":0`)
+	scenario.DeclareStream(t, p.primary, "CREATE", "X", `"subjects":["X.*"]`)
+	p.run("TRUNKLINE_URL=$PRIMARY; trunkline pub X.a again; trunkline get __kept-X-1/0@0", "X/0@0", "copied")
+	p.run("TRUNKLINE_URL=$PRIMARY; trunkline mirror promote standby Y --force; trunkline pub Y next", "Y/0@1")
+	p.awaitSameRecords("X")
+}
+
+func TestKeptCopyThatIsPromotedInAStandbyLeavesItsSubjectsToThePrimary(t *testing.T) {
+	p := start(t)
+	scenario.DeclareStream(t, p.primary, "CREATE", "Z", `"subjects":["z.*"]`)
+	p.link()
+	p.atPrimary("trunkline topic rm Z --yes")
+	p.await(`"kept":true`)
+	p.run("trunkline doctor || true", "accepts writes in this standby")
+	p.run("trunkline mirror promote primary Z --force", "although this cluster is a standby", "records only its own name")
+	scenario.DeclareStream(t, p.primary, "CREATE", "Z2", `"subjects":["z.*"]`)
+	p.atPrimary("trunkline pub z.a new")
+	p.awaitSameRecords("Z2")
+	p.run("! trunkline pub z.a local", "TOPIC_MIRRORED")
+	if out := p.run("trunkline mirror info primary"); strings.Contains(out, "stop its producers") {
+		t.Error(out)
+	}
+}
+
+func TestChangeOfAKeptBucketSaysThatItIsReadOnly(t *testing.T) {
+	p := start(t)
+	js, err := scenario.NewJetStream(scenario.DialNATS(t, p.primary))
+	scenario.Must(t, err)
+	_, err = js.CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: "b"})
+	scenario.Must(t, err)
+	p.link()
+	p.atPrimary("trunkline topic rm KV_b --yes")
+	p.await(`"kept":true`)
+	p.run("! trunkline bucket put b k v", "keeps a read-only copy")
+
+	put, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://"+p.standby.HTTP+"/v1/buckets/b/keys/k", strings.NewReader("v"))
+	scenario.Must(t, err)
+	response, err := http.DefaultClient.Do(put)
+	scenario.Must(t, err)
+	defer response.Body.Close()
+	if body, _ := io.ReadAll(response.Body); !strings.Contains(string(body), "keeps a read-only copy") {
+		t.Errorf("got %s", body)
 	}
 }

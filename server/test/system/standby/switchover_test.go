@@ -100,7 +100,7 @@ func TestReturningPrimaryReportsItsDifferencesAndFollowsOnlyEqualLogs(t *testing
 	}
 	p.run("trunkline sub t/1@1 --exit -s $PRIMARY", "stranded")
 	p.eventually("trunkline get same/0@1 -s $PRIMARY")
-	p.run("! trunkline mirror switchover standby -s $PRIMARY", "has changed here")
+	p.run("! trunkline mirror switchover standby -s $PRIMARY", "differs between the clusters")
 	p.atPrimary("for t in t cut; do trunkline topic rm $t --yes; done")
 	p.eventually("trunkline get t/1@1 -s $PRIMARY; trunkline get cut/0@0 -s $PRIMARY", "new")
 	p.atPrimary("trunkline mirror switchover standby; trunkline pub t/1 again")

@@ -31,7 +31,11 @@ func (l *Log) ChangeKey(ctx context.Context, client *service.Client, c natsbucke
 	case err == nil:
 		return c.Receipt(stored.Offset), nil
 	case err.Code == errcode.UnknownTopic, err.Code == errcode.NotSupported && !client.IsStored([]byte(subject)):
-		return none, natsbucket.Unknown(natsbucket.Keys(c.Bucket))
+		bucket := natsbucket.Keys(c.Bucket)
+		if t, err := service.DoStep(ctx, client, request.TopicInfo{Name: bucket.Topic}); err == nil && t.IsKept {
+			return none, natsbucket.Kept(bucket)
+		}
+		return none, natsbucket.Unknown(bucket)
 	case err.Code == errcode.ExpectationFailed && c.Expected != nil:
 		return none, errcode.New(err.Code, fmt.Sprintf("the key %s has changed, and is not at revision %d", c.Key, *c.Expected),
 			"nothing was stored; read the current value, and try again")
