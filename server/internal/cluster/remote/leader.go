@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
@@ -36,6 +37,17 @@ func (l *Log) SetLeader(next commitlog.Leader) {
 	if follows {
 		l.sendFollow(former, false)
 		l.sendFollow(next.Broker, true)
+	}
+}
+
+// KeepStart implements commitlog.Uplink.
+func (l *Log) KeepStart(start record.Offset) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if start > l.known.start {
+		l.known.start = start
+		l.known.end = max(l.known.end, start)
+		l.isStartOwn = true
 	}
 }
 

@@ -38,6 +38,7 @@ type Log struct {
 	epoch      record.Epoch // of the leader of a replicated partition
 	replicated bool
 	known      state // as the leader has reported it last
+	isStartOwn bool  // known.start may come from KeepStart, so the next report replaces it
 	first      firstState
 	bound      *commitlog.Partition
 	follows    bool        // the leader is to report
@@ -231,7 +232,7 @@ func (l *Log) note(s state) error {
 	case before.run == 0:
 		l.first = firstState{began: time.Now().Add(-s.age), opened: report.Opened, end: report.Stable}
 	case l.replicated:
-		if before.run == s.run && before.opened == s.opened { // the next leader may lack a trim that was not answered
+		if before.run == s.run && before.opened == s.opened && !l.isStartOwn { // the next leader may lack a trim that was not answered
 			s.start = min(max(s.start, before.start), s.end)
 		}
 		s.end = max(s.end, before.end)
@@ -245,6 +246,7 @@ func (l *Log) note(s state) error {
 		fell = -1
 		s.start, s.end = max(s.start, before.start), max(s.end, before.end)
 	}
+	l.isStartOwn = false
 	if l.known = s; l.replicated {
 		fell = -1 // only an unclean election loses records, and the metadata report it
 	}

@@ -83,6 +83,22 @@ func TestRestartOfTheLeaderTruncates(t *testing.T) {
 	}
 }
 
+// The next leader may lack a trim that was not answered, and its report may look like one from its earlier leadership.
+func TestReportReplacesTheStartOfTheFormerLeader(t *testing.T) {
+	p := newPair(t, nil)
+	to := p.create(1)
+	defer to.close()
+	to.log.SetLeader(commitlog.Leader{Broker: 2})
+	report := state{run: 1, fell: -1, start: 2, end: 10}
+	to.log.note(report)
+	to.log.KeepStart(7)
+	kept := to.log.LogStart()
+	to.log.note(report)
+	if start := to.log.LogStart(); kept != 7 || start != 2 {
+		t.Errorf("the start is %d before the report and %d after it, want 7 and 2", kept, start)
+	}
+}
+
 func TestRefreshEndsWithItsDeadline(t *testing.T) {
 	p := newPair(t, func(r *peer.Request) { r.Free() }) // never answers
 	to := p.create(1)

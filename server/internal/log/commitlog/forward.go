@@ -37,6 +37,8 @@ type Remote interface {
 type Uplink interface {
 	// SetLeader sends later requests to another broker. It is called only for replicated partitions.
 	SetLeader(l Leader)
+	// KeepStart raises the start of the log until the next report of a leader. It is called when this broker stops leading.
+	KeepStart(start record.Offset)
 	// Away returns why there is no connection to a leader, or nil.
 	Away() error
 	// Follow makes the leader report when its high watermark moves, or ends that.

@@ -107,6 +107,7 @@ func (otherBrokers) Written()                                   {}
 func (otherBrokers) Bind(*Partition)                            {}
 func (otherBrokers) Follow(bool)                                {}
 func (otherBrokers) SetLeader(Leader)                           {}
+func (otherBrokers) KeepStart(record.Offset)                    {}
 func (otherBrokers) End() record.Offset                         { return 0 }
 func (otherBrokers) Away() error                                { return nil }
 func (o otherBrokers) Forward(g Forwarded, answer func(Answer)) { answer(o.forward(g)) }

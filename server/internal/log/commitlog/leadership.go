@@ -11,6 +11,7 @@ import (
 // rerouteLocked replaces the route.
 func (p *Partition) rerouteLocked(next route) {
 	if next.role != roleLeading {
+		p.keepStartLocked()
 		next.log = next.remote
 		next.began = time.Time{}
 		next.handing = false
@@ -19,6 +20,20 @@ func (p *Partition) rerouteLocked(next route) {
 	close(p.route.current.Swap(&next).changed)
 	p.tiering.leaderLog()
 	p.inFlight.changed.Broadcast()
+}
+
+// keepStartLocked passes the log start of a leader that steps down to its Remote, whose last report is older than this
+// leadership. Otherwise the start would move back until the next leader reports. A start that results from lost files is
+// not passed on, because the next leader may have these records.
+func (p *Partition) keepStartLocked() {
+	r := p.route.Load()
+	if r.role != roleLeading {
+		return
+	}
+	if files, ok := r.log.(ReplicaLog); ok && !p.IsTiered() && files.LostStart() {
+		return
+	}
+	r.remote.KeepStart(min(p.Log().LogStart(), p.HighWatermark()))
 }
 
 // Leadership says whether this broker leads a partition.

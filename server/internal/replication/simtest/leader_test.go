@@ -8,7 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim/memstore"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
@@ -104,6 +106,42 @@ func TestHandoverKeepsTheOrderOfPipelinedRequests(t *testing.T) {
 			leader.Start()
 			stopped.Store(true)
 			ended.Wait()
+		}
+	})
+}
+
+// A standby would conclude from a lower start that its copy lacks records.
+func TestFormerLeaderKeepsTheLogStartUntilItsSuccessorReports(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := startTrouble(t, testcluster.Options{})
+		move := func(first, second *testcluster.Broker) {
+			c.Dial(c.Third).Send(fmt.Sprintf("CLUSTER MOVE t/0 to=%d,%d,%d", first.ID, second.ID, c.Third.ID))
+		}
+		c.Follower.ReadAll("t", 0) // the first leader reports the start 0 to this broker
+		move(c.Follower, c.Leader)
+		c.Third.WaitFor("t", "the follower leads", func(p testcluster.Partition) bool { return p.Leader == c.Follower.ID })
+		c.Must(c.Follower, "TOPIC TRIM t/0@1")
+		feed := c.Dial(c.Follower)
+		var number int64
+		poll := func() {
+			var changes backup.Changes
+			scenario.Must(t, feed.Query(fmt.Sprintf("BACKUP CHANGES %d topics logs wait=1s", number), &changes))
+			number = changes.Number
+			for _, l := range changes.Logs {
+				if l.Error != "" || l.Start != 1 {
+					t.Errorf("the log starts at offset %d, want 1; error %q", l.Start, l.Error)
+				}
+			}
+		}
+		poll()
+
+		move(c.Leader, c.Follower)
+		for end := time.Now().Add(3 * time.Second); time.Now().Before(end); {
+			poll()
+		}
+
+		if now, err := c.Follower.Partitions("t"); err != nil || now[0].Leader != c.Leader.ID {
+			t.Errorf("the partition was not handed back: %+v, %v", now, err)
 		}
 	})
 }
