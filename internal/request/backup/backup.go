@@ -187,14 +187,14 @@ type Copies struct {
 	Floor   record.Offset      `json:"floor,omitempty"` // see group.Copy
 }
 
-// Cut removes what concerns the offsets from end on.
+// Cut removes what concerns the offsets from end on. The spare offsets of redriven records stay, because they are not in the log.
 func (p *Position) Cut(end record.Offset) {
 	p.Next = min(p.Next, end)
 	p.Done = slices.DeleteFunc(p.Done, func(r [2]record.Offset) bool { return r[0] >= end })
 	for i := range p.Done {
 		p.Done[i][1] = min(p.Done[i][1], end)
 	}
-	p.Tried = slices.DeleteFunc(p.Tried, func(t [4]int64) bool { return t[0] >= int64(end) })
+	p.Tried = slices.DeleteFunc(p.Tried, func(t [4]int64) bool { return t[0] >= int64(end) && !group.IsSpare(record.Offset(t[0])) })
 }
 
 // RestoreTopic is the body of RESTORE BEGIN and RESTORE END.
