@@ -141,6 +141,9 @@ func (t *Topic) StoreAge() time.Duration {
 
 // CheckPartitions returns an error if the stream cannot have so many partitions.
 func (s *Stream) CheckPartitions(n int32) *errcode.Error {
+	if n > 1 && s.Config.Schedules {
+		return errcode.New(errcode.BadSetting, "a stream with schedules has only one partition", "leave the partitions at 1")
+	}
 	if c := &s.Config; n > 1 && (c.PerSubject > 0 || c.Rollups) {
 		return errcode.New(errcode.BadSetting, "a stream with max_msgs_per_subject or rollups has only one partition", "leave the partitions at 1")
 	}

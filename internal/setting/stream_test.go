@@ -1,6 +1,7 @@
 package setting
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -40,5 +41,14 @@ func TestStoreDoesNotExpireSchedules(t *testing.T) {
 	topic.Stream.Config.Schedules = true
 	if topic.StoreAge() != 0 || topic.MaxAge() == 0 {
 		t.Errorf("the store has the age %s, and the leader %s", topic.StoreAge(), topic.MaxAge())
+	}
+}
+
+func TestCheckPartitionsNamesSchedulesInsteadOfTheRollupsThatTheyImply(t *testing.T) {
+	var s Stream
+	s.Config.Schedules = true
+	s.Config.Rollups = true
+	if err := s.CheckPartitions(2); err == nil || !strings.Contains(err.What, "schedules") {
+		t.Errorf("got %v, want an error about schedules", err)
 	}
 }
