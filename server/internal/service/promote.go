@@ -266,11 +266,29 @@ func (a mirrorAdmin) describeAge(ctx context.Context, t *broker.Topic) string {
 // endsShownMax is the number of partitions whose ends a warning lists.
 const endsShownMax = 16
 
-func mayBeMissing(m *answer.Mirror, t *answer.MirrorTopic, ends []record.Offset) string {
-	text := fmt.Sprintf("records from the offsets %v on may be missing (by partition, from 0)", ends)
-	if len(ends) > endsShownMax {
-		text = "records after the ends that trunkline mirror info --json shows may be missing"
+func missingFrom(ends []record.Offset) string {
+	if len(ends) > endsShownMax || len(ends) == 0 {
+		return "records after the ends that trunkline mirror info --json shows may be missing"
 	}
+	return fmt.Sprintf("records from the offsets %v on may be missing (by partition, from 0)", ends)
+}
+
+func forcedNote(ends []record.Offset) string {
+	return "its promotion was forced, so " + missingFrom(ends)
+}
+
+// forcedWarnings repeats the losses of an earlier forced promotion, whose response may not have reached the operator.
+func (a mirrorAdmin) forcedWarnings(mirror string) (all []string) {
+	for _, t := range a.visibleTopics() {
+		if state := &t.Meta.Mirror; state.Mirror == mirror && state.Forced && !state.IsReadOnly() {
+			all = append(all, aboutTopic(t.Meta.Name, forcedNote(state.Ends))...)
+		}
+	}
+	return all
+}
+
+func mayBeMissing(m *answer.Mirror, t *answer.MirrorTopic, ends []record.Offset) string {
+	text := missingFrom(ends)
 	if t.State == answer.MirrorStopped {
 		return text + "; its mirror had stopped: " + t.Error
 	}

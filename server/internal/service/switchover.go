@@ -199,7 +199,7 @@ func (a mirrorAdmin) promote(ctx context.Context, r request.Promote) (answer.Pro
 	case !r.Force || len(r.Topics) > 0 || a.hasCopy(r.Name):
 		result, fault = a.promoteCopies(ctx, r)
 	default:
-		result.Warnings = a.keptWarnings(r)
+		result.Warnings = append(a.forcedWarnings(r.Name), a.keptWarnings(r)...)
 	}
 	if fault != nil || len(result.Waiting) > 0 || a.revivesOnly(r, result.Promoted) {
 		return result, fault

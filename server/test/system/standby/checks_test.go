@@ -69,3 +69,13 @@ func TestSwitchoverRefusesAnOwnerThatIsNotCopied(t *testing.T) {
 	p.eventually("trunkline user whoami")
 	p.run("trunkline mirror switchover primary")
 }
+
+func TestRepeatedForcedPromotionNamesTheLossAgain(t *testing.T) {
+	p := start(t)
+	p.atPrimary("seq 3 | trunkline pub t --lines")
+	p.link()
+	p.awaitSameRecords("t")
+	for range 2 {
+		p.run("trunkline mirror promote primary --force", "topic t: ", "records from the offsets [3] on may be missing")
+	}
+}
