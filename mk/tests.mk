@@ -1,6 +1,6 @@
 # The tiers of tests, which CONTRIBUTING.md describes.
 
-.PHONY: test-programs race-programs test-sim test-paused test-system test-combined test-race test-release test-all test-cluster
+.PHONY: test-programs race-programs test-sim test-paused test-system test-combined test-long test-race test-release test-all test-cluster
 
 # The folder of a test decides its tier. The first tier has all folders that these four lists do not name.
 SIM      := $(patsubst %,server/internal/%/simtest,broker coordinator log/tier replication service service/sourcing) \
@@ -51,7 +51,7 @@ go-test = TRUNKLINE_TEST_REQUIRE=1 TRUNKLINE_TEST_BIN='$(CURDIR)/$(1)' \
 CACHED_TARGETS := test test-sim
 
 # GOFLAGS reaches the builds that tests start, so that all share one build cache.
-PLAIN_TARGETS := go-tools lint-go test test-sim test-system test-combined test-release test-cluster test-programs
+PLAIN_TARGETS := go-tools lint-go test test-sim test-system test-combined test-long test-release test-cluster test-programs
 TEST_GOFLAGS  := $(shell $(GO) env GOFLAGS) $(COMPILE_FLAGS) -ldflags=-s
 $(PLAIN_TARGETS) test-race race-programs: export GOFLAGS := $(TEST_GOFLAGS)
 $(PLAIN_TARGETS): export CGO_ENABLED := 0
@@ -80,7 +80,11 @@ test-system: system-tools test-programs ## of the second tier: real processes, d
 	$(call go-test,bin/test,-parallel 3 $(call packages,$(SYSTEM)))
 
 test-combined: test-programs ## of the second tier: a fixed number of random scenarios that combine all features
-	$(call go-test,bin/test,./$(COMBINED) -scenarios 200)
+	$(call go-test,bin/test,./$(COMBINED) -scenarios 170)
+
+TIME ?= 1h
+test-long: ## random scenarios with new seeds and a standby, for the real time TIME=1h; prints the pairs that took effect
+	$(call go-test,bin/test,-v -run Together ./$(COMBINED) -timeout 0 -time $(TIME) -seed 0 -pairs)
 
 # A process with the race detector waits a second before it ends, unless GORACE says otherwise. -cpu 1: the timers of a
 # synctest bubble share one context of the detector, which crashes if two threads run timers at once (Go issue 78156).

@@ -64,24 +64,33 @@ func checkCluster(c *call) error {
 func (w *world) audit(compared []*action) {
 	w.row = "audit"
 	w.settle()
+	w.repairOwners()
+	w.hasOrphans = false
 	w.tendStandby()
 	for _, t := range w.topics {
-		w.row = "audit"
-		w.insist(t, "read the log and the position", readPosition)
 		w.insist(t, "read the retention", readRetention)
-		for i, a := range compared {
-			if a.list != nil && a.fitsKind(t.kind) {
-				comparison := *a
-				comparison.run = compare
-				entry := i
-				if t.kind.limits.Compacted { // each replica compacts by itself, and some readers use only the leader's
-					entry = w.leaderIndex(t)
-				}
-				w.perform(step{action: &comparison, topic: t, user: admin, entry: entry, number: entry})
-			}
-		}
+		t.eachPartition(func() { w.auditPartition(t, compared) })
+	}
+	if len(w.retired) > 0 {
+		w.insist(w.topics[0], "look for deleted topics", checkRetired)
 	}
 	w.auditSources()
+}
+
+func (w *world) auditPartition(t *topic, compared []*action) {
+	w.row = "audit"
+	w.insist(t, "read the log and the position", readPosition)
+	for i, a := range compared {
+		if a.list != nil && a.fitsKind(t.kind) {
+			comparison := *a
+			comparison.run = compare
+			entry := i
+			if t.kind.limits.Compacted { // each replica compacts by itself, and some readers use only the leader's
+				entry = w.leaderIndex(t)
+			}
+			w.perform(step{action: &comparison, topic: t, user: admin, entry: entry, number: entry})
+		}
+	}
 }
 
 // compare checks that a reader gets the same records as GET, also among those that the model leaves open.
@@ -149,9 +158,9 @@ func (w *world) drain(t *topic, a *action) {
 		w.report(t, model.Violation{Symptom: model.Stalled, Detail: err.Error()})
 	}
 	if len(missing) > 0 {
-		w.insist(t, "read the log", (*call).refreshModel)
+		t.eachPartition(func() { w.insist(t, "read the log", (*call).refreshModel) })
 		w.insist(t, "read the exports", readExports)
-		t.ReportOverdue(missing)
+		t.holderOf(missing[0]).ReportOverdue(missing[:1])
 		w.collect(t)
 	}
 }

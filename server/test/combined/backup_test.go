@@ -19,8 +19,10 @@ import (
 
 // backUp adds a run with all topics to the scenario's backup.
 func backUp(c *call) error {
-	if c.backupDir == "" {
+	if c.backedUp != c.cluster { // a directory belongs to one cluster
+		c.discardBackup()
 		c.backupDir = c.t.TempDir()
+		c.backedUp = c.cluster
 	}
 	if c.hasPendingGroup() {
 		c.settle() // the backup would have the earlier positions
@@ -34,9 +36,16 @@ func backUp(c *call) error {
 		return err
 	}
 	for _, t := range c.topics {
-		t.backup = t.Backup()
+		t.backup = t.snapshot()
 	}
 	return nil
+}
+
+func (w *world) discardBackup() {
+	w.backedUp = nil
+	for _, t := range w.topics {
+		t.backup = nil
+	}
 }
 
 // restore replaces the topic by that of the last backup.
@@ -45,15 +54,24 @@ func restore(c *call) error {
 	if t.backup == nil {
 		return errNothingToDo
 	}
-	remove := deleteTopic
-	if isStream(t.kind) {
-		remove = deleteStream
-	}
-	c.replaceTopic(remove, func() {
+	c.replaceTopic(removerOf(t.kind), func() {
+		c.restoreInterrupted("--topic", t.name)
 		c.insist(t, "restore the topic", restoreTopic)
-		t.Restore(t.backup, c.action.name)
+		t.restore(t.backup, c.action.name)
+		c.hasOrphans = c.hasRemovedOwner
 	})
 	return nil
+}
+
+// restoreInterrupted sometimes begins a restore, and interrupts it within some milliseconds.
+func (c *call) restoreInterrupted(args ...string) {
+	if c.blunders(interrupts) {
+		ctx, cancel := context.WithTimeout(c.t.Context(), time.Millisecond<<(c.number%7))
+		defer cancel()
+		operator := c.asAdmin(c.topic)
+		err := operator.runCLIUntil(ctx, append([]string{"restore", c.backupDir}, args...))
+		c.logf(c.topic, "interrupted restore", "%.100v", err)
+	}
 }
 
 // restoreTopic follows the command's advice if a crash has emptied a memory topic during an earlier attempt.
@@ -85,17 +103,23 @@ func (c *call) replaceCluster(prepare func()) {
 	c.subscribers.reset() // the restored streams use their sequences again
 	c.allowStop(wholeMirror)
 	c.allowStop(allTopics)
+	if c.standby != nil && c.standby.hasWayBack { // its users have become copies, so no administrator would be left to repair it
+		c.closeStandby()
+		c.standby = nil
+	}
 	c.startCluster()
 	prepare()
+	c.strikeAgain()
+	c.restoreInterrupted()
 	c.insist(c.topic, "restore all topics", func(c *call) error { return c.runCLI("restore", c.backupDir) })
 	for _, t := range c.topics {
-		t.Delete(c.action.name)
-		t.Restore(t.backup, c.action.name)
-		t.backup = nil
-		t.repeatable = nil
+		t.delete(c.action.name)
+		t.restore(t.backup, c.action.name)
+		c.hasOrphans = c.hasRemovedOwner
 		t.collector.stored = nil
 	}
-	c.backupDir = "" // a directory belongs to one cluster
+	c.discardBackup()
+	c.retired = nil
 	if c.nats != nil {
 		c.nats.listen(c.cluster)
 		c.startBridges()
@@ -116,6 +140,12 @@ func (c *call) dialClient(ctx context.Context) (*trunkline.Client, error) {
 
 // runCLI runs the command backup or restore of the command line program.
 func (c *call) runCLI(args ...string) error {
+	ctx, cancel := context.WithTimeout(c.t.Context(), 20*time.Second)
+	defer cancel()
+	return c.runCLIUntil(ctx, args)
+}
+
+func (c *call) runCLIUntil(ctx context.Context, args []string) error {
 	shell := backupcmd.Shell{
 		JSON:      new(true),
 		Args:      cobra.RangeArgs,
@@ -141,7 +171,5 @@ func (c *call) runCLI(args ...string) error {
 	}
 	program.SetOut(io.Discard)
 	program.SetArgs(append(args, "--wait", requestTimeout.String()))
-	ctx, cancel := context.WithTimeout(c.t.Context(), 20*time.Second)
-	defer cancel()
 	return program.ExecuteContext(ctx)
 }

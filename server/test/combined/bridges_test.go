@@ -42,8 +42,8 @@ func (w *world) startNATS() {
 	w.nats = &natsServer{server: s}
 	w.nats.listen(w.cluster)
 	for _, t := range w.topics {
-		w.createAtNATS(t, "IN_"+t.name, t.prefix+">")
-		w.createAtNATS(t, "OUT_"+t.name, "out."+t.name+".*")
+		w.createAtNATS(t, "IN_"+t.firstName, t.prefix+">")
+		w.createAtNATS(t, "OUT_"+t.firstName, "out."+t.firstName+".*")
 	}
 }
 
@@ -147,10 +147,10 @@ func (w *world) bridgeConfig(name string, imported, exported parts) string {
 	var imports, exports []string
 	for _, t := range w.topics {
 		if t.has(imported) {
-			imports = append(imports, fmt.Sprintf("{stream: IN_%s, to: %[1]s}", t.name))
+			imports = append(imports, fmt.Sprintf("{stream: IN_%s, to: %s}", t.firstName, t.name))
 		}
 		if t.has(exported) {
-			exports = append(exports, fmt.Sprintf("{topic: %s, subject: out.%[1]s.%s, jetstream: true}", t.name, name))
+			exports = append(exports, fmt.Sprintf("{topic: %s, subject: out.%s.%s, jetstream: true}", t.name, t.firstName, name))
 		}
 	}
 	if len(imports)+len(exports) == 0 {
@@ -168,7 +168,7 @@ func (w *world) stopBridges(topics ...*topic) {
 	pause(time.Second)
 	for _, t := range topics {
 		clear(t.exported)
-		w.insist(t, "purge a stream at NATS", func(c *call) error { return c.atNATS().api("STREAM.PURGE.OUT_"+t.name, nil, nil) })
+		w.insist(t, "purge a stream at NATS", func(c *call) error { return c.atNATS().api("STREAM.PURGE.OUT_"+t.firstName, nil, nil) })
 	}
 }
 
@@ -186,7 +186,7 @@ func checkImport(c *call) error {
 			Pulls    int `json:"num_waiting"`
 		}
 	}
-	if err := c.atNATS().api("CONSUMER.LIST.IN_"+c.topic.name, nil, &list); err != nil {
+	if err := c.atNATS().api("CONSUMER.LIST.IN_"+c.topic.firstName, nil, &list); err != nil {
 		return err
 	}
 	for _, consumer := range list.Consumers {
@@ -213,7 +213,7 @@ func readExports(c *call) error {
 // exporting returns the reader of what a bridge has exported.
 func exporting(name, bridge string, p parts) *action {
 	check := func(c *call) (missing []int, _ error) {
-		records, err := c.atNATS().messages("OUT_"+c.topic.name, "out.*."+bridge, c.topic.exported[bridge])
+		records, err := c.atNATS().messages("OUT_"+c.topic.firstName, "out.*."+bridge, c.topic.exported[bridge])
 		c.topic.exported[bridge] = records
 		if err != nil {
 			return nil, err
@@ -224,7 +224,10 @@ func exporting(name, bridge string, p parts) *action {
 		if len(records) == 0 {
 			err = errNothingToDo
 		}
-		return c.topic.ReadExport(records, name), err
+		for _, log := range c.topic.logs {
+			missing = append(missing, log.ReadExport(c.topic.recordsOf(log, records), name)...)
+		}
+		return missing, err
 	}
 	run := func(c *call) error {
 		_, err := check(c)

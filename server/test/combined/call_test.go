@@ -72,6 +72,8 @@ type call struct {
 	textConn    *textConn
 	libraryConn *textConn
 	producer    *kmsg.InitProducerIDResponse
+
+	hasStruckAgain bool // a retry of the step must meet no further fault
 }
 
 // asAdmin returns a client of a broker without a fault, if there is one.

@@ -115,8 +115,9 @@ func (w *world) startClients() {
 	if w.hasTiers() {
 		shared.settings = "tier=on local.bytes=0 segment.time=5s"
 	}
-	shared.settings += fmt.Sprint(" duplicate.window=1h partitions=", sharedPartitions)
+	shared.settings += " duplicate.window=1h"
 	l := &workload{topic: newTopic(shared, 0)}
+	l.topic.count = sharedPartitions
 	l.topic.name = sharedTopic
 	w.insist(l.topic, "create the topic", createTopic)
 	for _, r := range w.roles {
@@ -124,15 +125,27 @@ func (w *world) startClients() {
 			w.insist(l.topic, "prepare the "+r.name, r.prepare)
 		}
 		for index := range r.clients() {
-			own := &world{plan: plan{brokers: w.brokers}, t: w.t, cluster: w.cluster, tokens: maps.Clone(w.tokens)}
-			c := &client{call: own.asAdmin(l.topic), load: l, role: r, index: index, wake: make(chan struct{}, 1), kafkas: map[string]*kafkaConn{}}
+			c := &client{load: l, role: r, index: index, wake: make(chan struct{}, 1)}
 			c.Rand = rand.New(rand.NewPCG(w.variant, uint64(len(l.clients))))
-			c.entry = c.IntN(w.brokers)
 			l.clients = append(l.clients, c)
 		}
 	}
 	w.workload = l
+	w.connectClients()
+}
+
+// connectClients starts the stopped clients at the scenario's present cluster. They keep only their history.
+func (w *world) connectClients() {
+	l := w.workload
+	if l == nil {
+		return
+	}
+	l.isStopped.Store(false)
 	for _, c := range l.clients {
+		own := &world{plan: plan{brokers: w.brokers}, t: w.t, cluster: w.cluster, tokens: maps.Clone(w.tokens)}
+		c.call = own.asAdmin(l.topic)
+		c.entry = c.IntN(w.brokers)
+		c.kafkas = map[string]*kafkaConn{}
 		l.tasks.Go(c.run)
 	}
 }

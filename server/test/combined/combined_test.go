@@ -21,13 +21,14 @@ import (
 )
 
 var (
-	runTime   = flag.Duration("time", 0, "run scenarios for this real time, and until each row has run")
-	runCount  = flag.Int("scenarios", 0, "run this number of scenarios, and more until each row has run")
-	firstSeed = flag.Int64("seed", -1, "seed of the first scenario, which without -time and -scenarios is the only one; 0: random")
-	onlyRows  = flag.String("rows", "", "regular expression; each scenario includes one of the rows that match")
-	standbys  = flag.Bool("standby", false, "give each scenario a standby, as -time does")
-	showSteps = flag.Bool("steps", false, "print all steps")
-	showLogs  = flag.Bool("logs", false, "print the logs of the brokers")
+	runTime     = flag.Duration("time", 0, "run scenarios for this real time, and until each row has run")
+	runCount    = flag.Int("scenarios", 0, "run this number of scenarios, and more until each row has run")
+	firstSeed   = flag.Int64("seed", -1, "seed of the first scenario, which without -time and -scenarios is the only one; 0: random")
+	onlyRows    = flag.String("rows", "", "regular expression; each scenario includes one of the rows that match")
+	standbys    = flag.Bool("standby", false, "give each scenario a standby, as -time does")
+	aimsAtPairs = flag.Bool("pairs", false, "let every second seed aim at a pair of a feature and a procedure")
+	showSteps   = flag.Bool("steps", false, "print all steps")
+	showLogs    = flag.Bool("logs", false, "print the logs of the brokers")
 )
 
 const (
@@ -35,6 +36,7 @@ const (
 	// coverageScenarios is the number of scenarios after which a row that has not run is an error. A run continues
 	// beyond its length for a missing row, so the speed of the machine does not decide.
 	coverageScenarios = 1000
+	pairsTime         = time.Hour       // a run of this length with -pairs must reach each pair of a feature and a procedure
 	hangTimeout       = 5 * time.Minute // real time for one scenario
 )
 
@@ -55,11 +57,15 @@ func TestFeaturesKeepPromisesTogether(t *testing.T) {
 		r.add(t, seed, runScenario(t, seed))
 		if r.scenarios == *runCount && len(r.missingRows()) > 0 {
 			fmt.Printf("the run continues until these rows have taken effect: %q\n", r.missingRows())
+			*onlyRows = "^(" + strings.Join(r.missingRows(), "|") + ")$" // the names have no special characters
 		}
 	}
 	fmt.Print(r)
 	if missing := r.missingRows(); isLong() && len(missing) > 0 && !t.Failed() {
 		t.Errorf("these rows never took effect: %q", missing)
+	}
+	if missing := r.missingPairs(); *runTime >= pairsTime && *aimsAtPairs && len(missing) > 0 {
+		t.Errorf("these pairs neither took effect nor were refused: %q", missing)
 	}
 }
 
@@ -74,6 +80,9 @@ func repeatCommand(seed uint64) string {
 	command := fmt.Sprintf("go test ./server/test/combined -seed %d -count 10 -failfast", seed)
 	if hasStandby(seed) {
 		command += " -standby"
+	}
+	if *aimsAtPairs {
+		command += " -pairs"
 	}
 	if *onlyRows != "" {
 		command += fmt.Sprintf(" -rows %q", *onlyRows)
@@ -91,9 +100,7 @@ func runScenario(t *testing.T, seed uint64) *journal {
 	pprof.Do(t.Context(), pprof.Labels("seed", fmt.Sprint(seed)), func(context.Context) {
 		passed := t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			sim.Run(t, func(t *testing.T) {
-				p := newPlan(seed)
-				p.hasStandby = hasStandby(seed)
-				play(t, p, j)
+				play(t, newPlan(seed), j)
 			})
 		})
 		if !passed || *showSteps {
@@ -169,6 +176,8 @@ func tables() []table {
 		tableOf("readers", readers, actionName),
 		tableOf("records", shapes, func(s *shape) string { return s.name }),
 		tableOf("operations", operations, actionName),
+		tableOf("procedures", procedures, actionName),
+		tableOf("second streams", chains, func(c *chain) string { return c.name }),
 		tableOf("faults", faults, func(f *fault) string { return f.name }),
 		tableOf("concurrent clients", roles, func(r *role) string { return r.name }),
 		tableOf("targets of faults", targets, func(t target) string { return string(t) }),
@@ -216,6 +225,7 @@ func (r *run) String() string {
 		}
 		fmt.Fprintf(&text, "%s: %s\n", t.name, strings.Join(counts, ", "))
 	}
+	text.WriteString(r.pairTable())
 	for class, seeds := range r.classes {
 		fmt.Fprintf(&text, "%6d scenarios fail with %s, first %v\n", len(seeds), class, seeds[:min(len(seeds), 3)])
 	}

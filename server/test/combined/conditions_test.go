@@ -27,7 +27,7 @@ func expecting(name string, excess int64, success model.Outcome) *action {
 		return offset, err
 	}
 	return &action{
-		name: name, run: writeIf, fits: isStream, needs: mayProduce | mayConsume,
+		name: name, run: writeIf, fits: isStream, narrow: true, needs: mayProduce | mayConsume,
 		writer: &writer{send: send, success: success, bySubject: true},
 	}
 }

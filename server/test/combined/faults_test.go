@@ -136,6 +136,7 @@ type damage struct {
 	fuse     *fuse // nil unless a fault waits for its moment
 	doubtful bool  // a request without an answer may still take effect
 	moving   bool  // a partition may be moving
+	upsets   int   // counts the faults, moves and procedures, after which workers may have lost their records
 }
 
 // fuse injects a fault while its step runs.
@@ -188,7 +189,8 @@ func (w *world) arm(at step) {
 	s := at.strike
 	victim := w.cluster.Brokers[w.targetIndex(at)%w.brokers]
 	isActive := slices.ContainsFunc(w.active, func(i injury) bool { return i.fault == s.fault })
-	if isActive || w.isDown(victim) || s.fault.bridges && w.nats == nil {
+	lacksTarget := s.fault.bridges && w.nats == nil || s.fault.cluster && w.brokers == 1 // a switchover changes the cluster's size
+	if isActive || w.isDown(victim) || lacksTarget {
 		return
 	}
 	f := &fuse{injury: injury{s.fault, victim}, lit: make(chan struct{}), due: make(chan struct{}), moment: after}
@@ -227,6 +229,14 @@ func (w *world) arm(at step) {
 	})
 }
 
+// strikeAgain arms the step's fault once more, for a procedure that has ended the faults in order to prepare itself.
+func (c *call) strikeAgain() {
+	if c.strike != nil && c.fuse == nil && !c.hasStruckAgain {
+		c.hasStruckAgain = true
+		c.arm(c.step)
+	}
+}
+
 // awaitFault returns when the fault of the current step has struck, if it has one.
 func (w *world) awaitFault() {
 	f := w.fuse
@@ -239,6 +249,8 @@ func (w *world) awaitFault() {
 	if len(w.active) == 0 {
 		w.since = time.Now()
 	}
+	w.upsets++
+	w.allowLossOfMemory(&strike{fault: f.injury.fault})
 	w.active = append(w.active, f.injury)
 	w.recent = append(w.recent, f.injury)
 	maps.DeleteFunc(w.pool, func(key poolKey, _ pooled) bool { return w.isDown(key.broker) })
@@ -305,14 +317,19 @@ func (w *world) leaderSeenBy(b *broker, t *topic) int {
 	c.entry = b.ID - 1
 	defer c.close()
 	var answer struct {
-		Topics [1]struct{ Partitions [1]struct{ Leader int } }
+		Topics [1]struct {
+			Partitions [partitionsMax]struct{ Leader int }
+		}
 	}
 	_ = c.query("METADATA "+t.name, &answer)
-	return answer.Topics[0].Partitions[0].Leader
+	return answer.Topics[0].Partitions[t.id].Leader
 }
 
 // mustProgress reports whether an action is promised to succeed in spite of the active faults.
 func (w *world) mustProgress(a *action, t *topic) bool {
+	if w.hasOrphans && a.parts&withWorkers != 0 { // a worker that gives a record up waits for its dead letter
+		return false
+	}
 	if len(w.active) == 0 {
 		return true
 	}
@@ -328,7 +345,7 @@ func (w *world) mustProgress(a *action, t *topic) bool {
 	}
 	reads := a.writer == nil || a.needs&mayConsume != 0
 	for _, i := range w.recent {
-		if i.tiers && !i.hidden && t.kind.tiered && reads { // it may need old records
+		if i.tiers && !i.hidden && t.mayBeTiered && reads { // it may need old records
 			return false
 		}
 		survived &= i.outage

@@ -68,7 +68,7 @@ func (c *call) fetchAllInRack(near *broker) ([]model.Record, error) {
 	if err != nil {
 		return nil, err
 	}
-	answer, err := leader.ask(kafkaconn.ListOffsets(c.topic.name, 0, -2)) // earliest
+	answer, err := leader.ask(kafkaconn.ListOffsets(c.topic.name, c.topic.id, -2)) // earliest
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +77,7 @@ func (c *call) fetchAllInRack(near *broker) ([]model.Record, error) {
 
 // fetchInRack reads to the end of the log. It starts at the leader, which may send it to the broker in its rack.
 func (c *call) fetchInRack(near *broker, from int64) ([]model.Record, error) {
-	source, err := c.findLeader(0)
+	source, err := c.findLeader(int(c.topic.id))
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func (c *call) fetchInRack(near *broker, from int64) ([]model.Record, error) {
 		if c.topic.mayTransact {
 			request.IsolationLevel = 1 // read_committed
 		}
-		news, err := conn.fetchInSession(request, map[int32]int64{0: log.next})
+		news, err := conn.fetchInSession(request, map[int32]int64{c.topic.id: log.next})
 		if err != nil || len(news) == 0 {
 			return log.records, err
 		}
@@ -138,7 +138,7 @@ func writeAndReadAtFollower(c *call) error {
 const measuredBytes = 40_000
 
 var measuredReads = &action{
-	name: "measure reads at a follower", run: measureReads, global: true, rare: true,
+	name: "measure reads at a follower", run: measureReads, global: true, narrow: true, rare: true,
 	fits: func(k *kind) bool { return isReplicated(k) && !isTiered(k) },
 }
 

@@ -4,14 +4,18 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/server/test/combined/model"
 )
 
 // group is the group that commits offsets, in the text protocol and in Kafka's.
-func (t *topic) group() string { return "readers-" + t.name }
+func (t *topic) group() string { return "readers-" + t.firstName }
+
+const ackWait = 2 * time.Second // of the workers
 
 // workers is the group that acknowledges single records.
 func (t *topic) workers() string { return t.name + ":workers" }
@@ -84,14 +88,25 @@ func (c *call) advanceInKafka(commit func(conn *kafkaConn, next int64) (model.Ou
 	return c.advance(position, func(next int64) (model.Outcome, error) { return commit(conn, next) })
 }
 
-func readPosition(c *call) error {
-	var committed struct{ Partitions [1]struct{ Offset int64 } }
+// position returns the group's offset in the step's partition, or 0 if it has none.
+func (c *call) position() (int64, error) {
+	var committed struct{ Partitions []answer.PartitionLag }
 	err := ignore(c.query("COMMITTED "+c.topic.group(), &committed), "UNKNOWN_GROUP")
+	for _, p := range committed.Partitions {
+		if p.Topic == c.topic.name && int32(p.Partition) == c.topic.id {
+			return int64(p.Offset), err
+		}
+	}
+	return 0, err
+}
+
+func readPosition(c *call) error {
+	position, err := c.position()
 	if err == nil {
 		err = c.refreshModel()
 	}
 	if err == nil {
-		c.topic.ReadPosition(committed.Partitions[0].Offset)
+		c.topic.ReadPosition(position)
 	}
 	return err
 }
@@ -100,25 +115,25 @@ func readPosition(c *call) error {
 func createWorkers(c *call) error {
 	t := c.topic
 	if isStream(t.kind) {
-		config := object{"durable_name": "workers", "ack_policy": "explicit", "ack_wait": 2 * time.Second, "max_deliver": 1000}
+		config := object{"durable_name": "workers", "ack_policy": "explicit", "ack_wait": ackWait, "max_deliver": 1000}
 		err := c.api("CONSUMER.CREATE."+t.name+".workers", object{"stream_name": t.name, "config": config}, nil)
 		return cmp.Or(err, c.command("GROUP ALTER %s dead_letter=%s", t.workers(), t.deadLetters()))
 	}
-	settings := "share=records ack=explicit ack_wait=2s max_deliver=1000 dead_letter=" + t.deadLetters()
+	settings := fmt.Sprintf("share=records ack=explicit ack_wait=%s max_deliver=1000 dead_letter=%s", ackWait, t.deadLetters())
 	if !t.kind.subjects {
 		settings += " filter=" + t.name // NATS libraries filter by the subject to which they subscribe
 	}
 	return ignore(c.command("GROUP CREATE %s %s", t.workers(), settings), "GROUP_EXISTS")
 }
 
-func work(c *call) error   { return c.answerJobs(1+c.number%4, "+ACK", c.topic.Acknowledge) }
-func giveUp(c *call) error { return c.answerJobs(1, "+TERM", c.topic.GiveUp) }
+func work(c *call) error   { return c.answerJobs(1+c.number%4, "+ACK", (*model.Topic).Acknowledge) }
+func giveUp(c *call) error { return c.answerJobs(1, "+TERM", (*model.Topic).GiveUp) }
 
 func (c *call) pullJobs(count int) ([]delivery, error) {
 	jobs, err := c.library().pull(c.topic.name, "workers", count)
 	for _, job := range jobs {
 		c.notef("record %d", job.ID)
-		c.topic.Deliver(job.Record)
+		c.topic.holderOf(job.ID).Deliver(job.Record)
 	}
 	if err != nil || len(jobs) == 0 {
 		return nil, cmp.Or(err, errNothingToDo)
@@ -127,14 +142,14 @@ func (c *call) pullJobs(count int) ([]delivery, error) {
 }
 
 // answerJobs pulls some records, sends the same answer for each, and passes its outcome to the model.
-func (c *call) answerJobs(count int, answer string, record func(int, model.Outcome)) error {
+func (c *call) answerJobs(count int, reply string, record func(*model.Topic, int, model.Outcome)) error {
 	jobs, err := c.pullJobs(count)
 	if err != nil {
 		return err
 	}
 	for _, job := range jobs {
-		_, err := c.library().request(job.reply, nil, []byte(answer))
-		record(job.ID, c.outcome(err))
+		_, err := c.library().request(job.reply, nil, []byte(reply))
+		record(c.topic.holderOf(job.ID), job.ID, c.outcome(err))
 		if err != nil {
 			return err
 		}
@@ -143,12 +158,15 @@ func (c *call) answerJobs(count int, answer string, record func(int, model.Outco
 }
 
 func finishWork(c *call) (missing []int, _ error) {
-	err := c.answerJobs(1000, "+ACK", c.topic.Acknowledge)
+	err := c.answerJobs(1000, "+ACK", (*model.Topic).Acknowledge)
 	if err != nil && !errors.Is(err, errNothingToDo) {
 		return nil, err
 	}
 	letters, err := c.get(c.topic.deadLetters())
-	return append(c.topic.Due(), c.topic.MissingLetters(model.IDs(letters))...), ignore(err, "UNKNOWN_TOPIC")
+	for _, log := range c.topic.logs {
+		missing = slices.Concat(missing, log.Due(), log.MissingLetters(model.IDs(letters)))
+	}
+	return missing, ignore(err, "UNKNOWN_TOPIC")
 }
 
 func redrive(c *call) error {
@@ -162,7 +180,9 @@ func redrive(c *call) error {
 	}
 	c.notef("letters %v", model.IDs(letters))
 	err = c.command("GROUP REDRIVE %s", t.workers())
-	t.Redrive(model.IDs(letters), c.outcome(err), c.action.name)
+	for _, log := range t.logs {
+		log.Redrive(model.IDs(letters), c.outcome(err), c.action.name)
+	}
 	if c.outcome(err) == model.Unknown {
 		c.settle() // a late redrive would also take later letters
 	}
@@ -182,7 +202,7 @@ func nameForDeadLetters(c *call) error {
 	if hasCode(err, "NOT_ALLOWED") && !c.may(mayAlter) && strings.Contains(err.Error(), "retention.time is too short") {
 		return errNothingToDo
 	}
-	c.topic.ExposeRetention(c.may(mayAlter))
+	c.topic.logs[0].ExposeRetention(c.may(mayAlter))
 	if err == nil {
 		_, err = c.library().pull(c.other.name, "guests", 1)
 	}

@@ -105,11 +105,14 @@ func (c *textConn) publish(subject string, headers map[string]string, value []by
 	}
 	var ack struct{ Seq int64 }
 	err = json.Unmarshal(answer, &ack)
-	return ack.Seq - 1, err
+	return offsetOf(ack.Seq), err
 }
 
+// offsetOf returns the offset of a sequence, whose upper bits have the partition.
+func offsetOf(sequence int64) int64 { return sequence%(1<<42) - 1 }
+
 func decodeMessage(subject string, sequence int64, block, value []byte) model.Record {
-	r := decodeText(sequence-1, block, value)
+	r := decodeText(offsetOf(sequence), block, value)
 	r.Subject = subject
 	r.Key = cmp.Or(r.Key, subject)
 	return r

@@ -103,16 +103,31 @@ func (c *call) bootstrap(request kmsg.Request) (kmsg.Response, error) {
 	return answer, nil
 }
 
-func (c *call) kafkaLeader() (*kafkaConn, error) { return c.leaderOf(0) }
+func (c *call) kafkaLeader() (*kafkaConn, error) { return c.leaderOf(int(c.topic.id)) }
 
 func (c *call) findLeader(partition int) (*broker, error) {
 	answer, err := c.bootstrap(kafkaconn.Metadata(c.topic.name, false))
 	if err != nil {
 		return nil, err
 	}
-	leader := answer.(*kmsg.MetadataResponse).Topics[0].Partitions[partition].Leader
+	all := answer.(*kmsg.MetadataResponse).Topics[0].Partitions
+	if partition >= len(all) {
+		return nil, notSent(fmt.Errorf("broker %d knows only %d partitions", c.broker().ID, len(all)))
+	}
+	leader := all[partition].Leader
 	c.notef("leader %d", leader)
 	return c.cluster.Broker(int(leader)), nil
+}
+
+func (c *call) listTopicsInKafka() (names []string, _ error) {
+	answer, err := c.bootstrap(&kmsg.MetadataRequest{Version: 9})
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range answer.(*kmsg.MetadataResponse).Topics {
+		names = append(names, *t.Topic)
+	}
+	return names, nil
 }
 
 func (c *call) leaderOf(partition int) (*kafkaConn, error) {
@@ -151,7 +166,7 @@ func produceKafka(acks int16) func(*call, []*draft) (int64, error) {
 		if err != nil {
 			return 0, err
 		}
-		request := kafkaconn.Produce(c.topic.name, 0, batch)
+		request := kafkaconn.Produce(c.topic.name, c.topic.id, batch)
 		request.Acks = acks
 		return c.sendBatch(conn, request)
 	}
@@ -173,7 +188,7 @@ func fetchKafka(c *call) ([]model.Record, error) {
 	}
 	var bounds [2]int64
 	for i, position := range []int64{-2, -1} { // earliest and latest
-		answer, err := conn.ask(kafkaconn.ListOffsets(c.topic.name, 0, position))
+		answer, err := conn.ask(kafkaconn.ListOffsets(c.topic.name, c.topic.id, position))
 		if err != nil {
 			return nil, err
 		}
@@ -181,7 +196,7 @@ func fetchKafka(c *call) ([]model.Record, error) {
 	}
 	log := batchReader{next: bounds[0]}
 	for {
-		request := kafkaconn.Fetch(c.topic.name, 0, log.next)
+		request := kafkaconn.Fetch(c.topic.name, c.topic.id, log.next)
 		if c.topic.mayTransact {
 			request.IsolationLevel = 1 // read_committed
 		}
@@ -205,7 +220,7 @@ func fetchKafka(c *call) ([]model.Record, error) {
 
 // fetchPosition returns 0 for a group without a position.
 func (c *kafkaConn) fetchPosition(t *topic) (int64, error) {
-	topics := []kmsg.OffsetFetchRequestTopic{{Topic: t.name, Partitions: []int32{0}}}
+	topics := []kmsg.OffsetFetchRequestTopic{{Topic: t.name, Partitions: []int32{t.id}}}
 	answer, err := c.ask(&kmsg.OffsetFetchRequest{Version: 7, Group: t.group(), Topics: topics, RequireStable: true})
 	if err != nil {
 		return 0, err
@@ -214,7 +229,7 @@ func (c *kafkaConn) fetchPosition(t *topic) (int64, error) {
 }
 
 func (c *kafkaConn) commit(t *topic, next int64) error {
-	partitions := []kmsg.OffsetCommitRequestTopicPartition{{Offset: next, LeaderEpoch: -1}}
+	partitions := []kmsg.OffsetCommitRequestTopicPartition{{Partition: t.id, Offset: next, LeaderEpoch: -1}}
 	topics := []kmsg.OffsetCommitRequestTopic{{Topic: t.name, Partitions: partitions}}
 	_, err := c.ask(&kmsg.OffsetCommitRequest{Version: 8, Group: t.group(), Generation: -1, Topics: topics})
 	return err

@@ -66,7 +66,7 @@ func (p *kafkaProducer) open() (*transaction, error) {
 
 func (p *kafkaProducer) produce(drafts []*draft) (_ int64, err error) {
 	if !p.requests.NewEpochs {
-		if err := p.ask(p.requests.AddPartition(p.topic.name, 0)); err != nil {
+		if err := p.ask(p.requests.AddPartition(p.topic.name, p.topic.id)); err != nil {
 			return 0, err
 		}
 	}
@@ -74,7 +74,7 @@ func (p *kafkaProducer) produce(drafts []*draft) (_ int64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	p.lastBatch = p.requests.ProduceBatch(p.topic.name, 0, encodeBatch(drafts))
+	p.lastBatch = p.requests.ProduceBatch(p.topic.name, p.topic.id, encodeBatch(drafts))
 	return p.sendBatch(p.lastLeader, p.lastBatch)
 }
 
@@ -171,7 +171,7 @@ func (p *kafkaProducer) repeatLate(x *transaction) error {
 	if p.requests.NewEpochs || p.isCalm() { // a new coordinator does not know the age of connections
 		_, _ = older.ask(late)
 	}
-	if p.topic.kind.tiered && !p.isCalm() { // a writer must succeed without the object store, which a reader needs
+	if p.topic.mayBeTiered && !p.isCalm() { // a writer must succeed without the object store, which a reader needs
 		return p.abort(next)
 	}
 	reader := p.asAdmin(p.topic)

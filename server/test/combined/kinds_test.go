@@ -15,6 +15,7 @@ type kind struct {
 	stream   object   // JetStream's configuration; nil: it is created by TOPIC CREATE
 	subjects bool     // it records subjects
 	bucket   bool
+	wide     bool // it has several partitions from the start
 	tiered   bool
 	volatile bool // it has one replica, which loses its records when its broker ends
 	limits   model.Limits
@@ -28,6 +29,9 @@ var kinds = []*kind{
 	{name: "compacted", settings: "cleanup=compact", limits: model.Limits{Compacted: true}},
 	{name: "compacted with subjects", settings: "cleanup=compact", subjects: true, limits: model.Limits{Compacted: true}},
 	{name: "compacted by default", defaults: []string{"TRUNKLINE_TOPICS_DEFAULTS_CLEANUP=compact"}, limits: model.Limits{Compacted: true}},
+	{name: "partitioned", wide: true},
+	{name: "partitioned and compacted", settings: "cleanup=compact", wide: true, limits: model.Limits{Compacted: true}},
+	{name: "partitioned stream", stream: object{}, subjects: true, wide: true},
 	{name: "size-limited", settings: "retention.bytes=128KiB", limits: model.Limits{Bytes: 128 << 10}},
 	{name: "memory", settings: "storage=memory retention.bytes=16MiB", volatile: true, limits: model.Limits{Bytes: 8 << 20}},
 	{name: "tiered", settings: tierSettings, tiered: true},
@@ -45,6 +49,7 @@ var kinds = []*kind{
 
 func isStream(k *kind) bool     { return k.stream != nil }
 func canBeExact(k *kind) bool   { return isStream(k) && !k.tiered }
+func isNarrow(k *kind) bool     { return !k.wide }
 func isBucket(k *kind) bool     { return k.bucket }
 func isReplicated(k *kind) bool { return !k.volatile }
 func hasCleaner(k *kind) bool   { return k.limits.Compacted || k.limits.PerSubject > 0 }
@@ -58,16 +63,20 @@ func allowsTransactions(k *kind) bool { return len(k.stream) == 0 }
 
 // topic is a topic of a scenario.
 type topic struct {
-	*model.Topic
+	partitions
+	tiering
 	kind       *kind
 	name       string
+	firstName  string // names what outlasts a replacement under another name
+	sizeLimit  int    // its message.bytes; 0: the default
 	prefix     string // of its keys and subjects
 	parts      parts
-	tierID     string                    // see findTierID
 	exported   map[string][]model.Record // read at NATS so far, by bridge
-	backup     *model.Topic              // nil before the first backup
+	backup     *snapshot                 // nil before the first backup
 	repeatable *idempotentWrite          // nil if the server need not remember any write
 	collector  collector
+	held       holdings
+	usedRows   map[string]bool // the rows that have taken effect on it
 
 	mayTransact   bool
 	mayHaveLimits bool // an update may have given the stream a max_age, so it refuses transactions
@@ -87,12 +96,15 @@ const (
 )
 
 func newTopic(k *kind, number int) *topic {
-	t := &topic{Topic: model.New(k.limits), kind: k, name: fmt.Sprint("t", number), prefix: fmt.Sprint("s", number, ".")}
+	t := &topic{partitions: newPartitions(k), kind: k, name: fmt.Sprint("t", number), prefix: fmt.Sprint("s", number, ".")}
 	t.exported = map[string][]model.Record{}
+	t.usedRows = map[string]bool{}
+	t.mayBeTiered = k.tiered
 	if k.bucket {
 		t.prefix = "$KV." + t.name + "."
 		t.name = "KV_" + t.name
 	}
+	t.firstName = t.name
 	return t
 }
 
@@ -100,6 +112,12 @@ func (t *topic) has(p parts) bool { return t.parts&p != 0 }
 
 func (t *topic) streamConfig() object {
 	config := object{"name": t.name, "subjects": []string{t.prefix + ">"}, "allow_atomic": true}
+	if t.count > 1 {
+		config["metadata"] = object{"trunkline.partitions": fmt.Sprint(t.count)}
+	}
+	if t.sizeLimit > 0 {
+		config["max_msg_size"] = t.sizeLimit
+	}
 	maps.Copy(config, t.kind.stream)
 	return config
 }
@@ -114,7 +132,10 @@ func createTopic(c *call) error {
 		}
 		return c.command("TOPIC ALTER %s %s", t.name, tierSettings)
 	}
-	settings := t.kind.settings
+	settings := fmt.Sprint("partitions=", t.count, " ", t.kind.settings)
+	if t.sizeLimit > 0 {
+		settings += fmt.Sprint(" message.bytes=", t.sizeLimit)
+	}
 	if !t.kind.limits.Compacted {
 		settings += " cleanup=delete"
 	}

@@ -13,33 +13,27 @@ var operations = []*action{
 	{name: "alter", run: alter, fits: hasAgeLimit, needs: mayAlter | mayDelete},
 	{name: "trim", run: removing(trim), needs: mayDelete},
 	{name: "Kafka trim", run: removing(trimKafka), fits: hasRetention, needs: mayDelete},
-	{name: "purge", run: removing(purge), fits: isStream, needs: mayDelete},
-	{name: "purge a subject", run: removing(purgeSubject), fits: canBeExact, needs: mayDelete},
-	{name: "delete a message", run: removing(deleteMessage), fits: canBeExact, needs: mayDelete},
+	{name: "purge", run: removing(purge), narrow: true, fits: isStream, needs: mayDelete},
+	{name: "purge a subject", run: exactly(purgeSubjectOfAnyStream), fits: canBeExact, needs: mayDelete},
+	{name: "delete a message", run: exactly(removing(deleteMessage)), narrow: true, fits: canBeExact, needs: mayDelete},
 	{name: "cancel a schedule", run: cancelSchedule, fits: hasSchedules, needs: mayProduce | mayConsume, companion: "schedule"},
 	{name: "clean", run: clean, fits: hasCleaner, needs: mayAlter},
 	{name: "move", run: move, fits: isReplicated, needs: mayAdminister},
 	{name: "move a stream with a source", run: moveCollector, fits: allowsGroups, parts: withSource, needs: mayAdminister},
 	{name: "redrive", run: redrive, parts: withWorkers, needs: mayAlter | mayConsume, companion: "failing worker"},
 	{name: "name for dead letters", run: nameForDeadLetters, fits: hasRetention, needs: mayProduce | mayConsume},
-	{name: "back up", run: backUp, global: true, needs: mayAdminister, companion: "restore"},
-	{name: "restore", run: restore, companion: "back up"},
-	{name: "restore elsewhere", run: restoreElsewhere, global: true, rare: true, companion: "back up"},
-	{name: "release and take back", run: releaseAndTakeBack, fits: isTiered},
-	{name: "takeover elsewhere", run: takeOverElsewhere, fits: isTiered, global: true, rare: true},
-	{name: "takeover of a lost log", run: takeOverLostLog, fits: isTiered, brokers: 1, global: true},
-	{name: "unclean election", run: electUnclean, fits: isReplicated, brokers: 3, global: true, rare: true},
-	{name: "delete and create", run: recreating(deleteTopic), needs: mayDelete},
-	{name: "delete and create a stream", run: recreating(deleteStream), fits: isStream, needs: mayDelete},
 	{name: "resume a transaction", run: resumeInKafka, fits: allowsTransactions, global: true, companion: "open Kafka transaction"},
 	{name: "repeat a write", run: repeatWrite, fits: isReplicated, companion: "Kafka idempotent"},
 	stalledReplication,
 	measuredReads,
 	{name: "clean restart", run: restart, global: true, rare: true},
-	{name: "deleted log", run: damaging(deleteLog), fits: isReplicated, brokers: 3, global: true, rare: true},
-	{name: "shortened segment", run: damaging(shortenSegment), fits: isReplicated, brokers: 3, global: true, rare: true},
-	{name: "corrupt record", run: damaging(corruptRecord), fits: isReplicated, brokers: 3, global: true, rare: true},
-	{name: "corrupt checkpoints", run: damaging(corruptCheckpoints), fits: isReplicated, brokers: 3, global: true, rare: true, companion: "Kafka idempotent"},
+	{name: "deleted log", narrow: true, run: damaging(deleteLog), fits: isReplicated, brokers: 3, global: true, rare: true},
+	{name: "shortened segment", narrow: true, run: damaging(shortenSegment), fits: isReplicated, brokers: 3, global: true, rare: true},
+	{name: "corrupt record", narrow: true, run: damaging(corruptRecord), fits: isReplicated, brokers: 3, global: true, rare: true},
+	{
+		name: "corrupt checkpoints", narrow: true, run: damaging(corruptCheckpoints), fits: isReplicated, brokers: 3, global: true, rare: true,
+		companion: "Kafka idempotent",
+	},
 	{name: "change rules", run: changeRules, global: true},
 }
 
@@ -47,16 +41,17 @@ var operations = []*action{
 func alter(c *call) (err error) {
 	t := c.topic
 	days := 1 + c.number%9
-	if canBeExact(t.kind) {
+	if canBeExact(t.kind) && !t.mayBeTiered {
 		config := t.streamConfig()
 		config["max_age"] = time.Duration(days) * 24 * time.Hour
 		t.mayHaveLimits = true
+		t.mayBeExact = true
 		err = c.api("STREAM.UPDATE."+t.name, config, nil)
 	} else {
 		err = c.command("TOPIC ALTER %s retention.time=%dd", t.name, days)
 	}
 	c.notef("%dd", days)
-	t.Retention.Set(fmt.Sprint(days, "d"), c.outcome(err))
+	t.logs[0].Retention.Set(fmt.Sprint(days, "d"), c.outcome(err))
 	return err
 }
 
@@ -69,7 +64,7 @@ func (c *call) retention() (string, error) {
 func readRetention(c *call) error {
 	value, err := c.retention()
 	if err == nil {
-		c.topic.ReadRetention(value)
+		c.topic.logs[0].ReadRetention(value)
 	}
 	return err
 }
@@ -90,8 +85,40 @@ func removing(request func(*call, *model.Removal) error) func(*call) error {
 	}
 }
 
+// exactly returns a step that removes single messages, which a tiered stream refuses.
+func exactly(remove func(*call) error) func(*call) error {
+	return func(c *call) error {
+		if c.topic.mayBeTiered {
+			return errNothingToDo
+		}
+		c.topic.mayBeExact = true
+		return remove(c)
+	}
+}
+
+// purgeSubjectOfAnyStream purges without a sequence if the stream has several partitions.
+func purgeSubjectOfAnyStream(c *call) error {
+	t := c.topic
+	if t.count == 1 {
+		return removing(purgeSubject)(c)
+	}
+	c.settle() // no later record may arrive before the purge, and no earlier record after it
+	t.eachPartition(func() { c.insist(t, "read the log", (*call).refreshModel) })
+	c.strikeAgain()
+	subject := t.prefix + c.key
+	err := c.api("STREAM.PURGE."+t.name, object{"filter": subject}, nil)
+	for _, log := range t.logs {
+		log.Remove(model.Removal{To: log.End(), Subject: subject, Outcome: c.outcome(err), Cause: c.action.name})
+	}
+	if c.outcome(err) == model.Unknown {
+		c.doubtful = true
+		c.settle()
+	}
+	return err
+}
+
 func trim(c *call, r *model.Removal) error {
-	return c.command("TOPIC TRIM %s/0@%d", c.topic.name, r.To)
+	return c.command("TOPIC TRIM %s@%d", c.topic.log(), r.To)
 }
 
 func trimKafka(c *call, r *model.Removal) error {
@@ -99,7 +126,7 @@ func trimKafka(c *call, r *model.Removal) error {
 	if err != nil {
 		return err
 	}
-	_, err = conn.ask(kafkaconn.DeleteRecords(c.topic.name, 0, r.To))
+	_, err = conn.ask(kafkaconn.DeleteRecords(c.topic.name, c.topic.id, r.To))
 	return err
 }
 
@@ -124,10 +151,10 @@ func deleteMessage(c *call, r *model.Removal) error {
 
 func clean(c *call) error { return c.command("TOPIC COMPACT %s", c.topic.name) }
 
-func move(c *call) error { return c.movePartition(c.topic.name) }
+func move(c *call) error { return c.movePartition(c.topic.log()) }
 
-// movePartition gives a topic's partition another leader. With four brokers, it also replaces a replica.
-func (c *call) movePartition(topic string) error {
+// movePartition gives a partition another leader. With four brokers, it also replaces a replica.
+func (c *call) movePartition(address string) error {
 	brokers := len(c.cluster.Brokers)
 	if brokers == 1 {
 		return errNothingToDo
@@ -135,66 +162,6 @@ func (c *call) movePartition(topic string) error {
 	target := fmt.Sprintf("%d,%d,%d", 1+c.number%brokers, 1+(c.number+1)%brokers, 1+(c.number+2)%brokers)
 	c.notef("to %s", target)
 	c.moving = true
-	return c.command("CLUSTER MOVE %s/0 to=%s", topic, target)
-}
-
-func deleteTopic(c *call) error {
-	return ignore(c.command("TOPIC DELETE %s", c.topic.name), "UNKNOWN_TOPIC")
-}
-
-func deleteStream(c *call) error {
-	return ignore(c.api("STREAM.DELETE."+c.topic.name, nil, nil), streamNotFound)
-}
-
-func recreating(remove func(*call) error) func(*call) error {
-	return func(c *call) error {
-		if !c.isAllowed() {
-			return remove(c)
-		}
-		c.replaceTopic(remove, func() {
-			c.insist(c.topic, "create the topic", createTopic)
-			c.settle()
-			c.insist(c.topic, "create the topic", createTopic) // a broker without the metadata store may have found the deleted one
-		})
-		return nil
-	}
-}
-
-// replaceTopic deletes the topic, and calls create. Faults last until one of the requests fails. They end afterwards in
-// any case, because a broker that is cut off does not see changes of topics.
-func (c *call) replaceTopic(remove func(*call) error, create func()) {
-	t := c.topic
-	if c.doubtful || t.has(withBridges) {
-		c.settle() // a request in flight could reach the new topic
-	}
-	if t.has(withBridges) {
-		c.stopBridges(t) // an import would create the topic
-	}
-	if err := remove(c); err != nil {
-		c.doubtful = true
-		c.settle()
-		c.insist(t, "delete the topic", remove)
-	}
-	t.repeatable = nil
-	t.Delete(c.action.name)
-	t.DeleteWorkers(isStream(t.kind))
-	if isStream(t.kind) && t.has(withWorkers) {
-		c.insist(t, "look for consumers", checkNoConsumer)
-	}
-	create()
-	if t.has(withBridges) {
-		c.endFaults()
-		c.startBridges()
-	}
-	c.settle()
-	c.equip(t)
-}
-
-// checkNoConsumer checks that the deletion of a stream has included its consumer.
-func checkNoConsumer(c *call) error {
-	err := c.command("GROUP DELETE %s force=true", c.topic.workers())
-	if err == nil {
-		c.report(c.topic, model.Violation{Symptom: model.Returned, Detail: "the consumer of the stream exists"})
-	}
-	return ignore(err, "UNKNOWN_GROUP")
+	c.upsets++
+	return c.command("CLUSTER MOVE %s to=%s", address, target)
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/combined/model"
 )
 
-// action is a row of the writers, the readers or the operations.
+// action is a row of the writers, the readers, the operations or the procedures.
 type action struct {
 	name      string
 	run       func(*call) error // makes one attempt, and passes its outcome to the model
@@ -20,6 +20,10 @@ type action struct {
 	parts     parts
 	global    bool   // it concerns all topics
 	rare      bool   // it is costly, so few scenarios have it
+	narrow    bool   // it needs a topic with one partition
+	standby   bool   // it needs a standby
+	tiers     bool   // it needs an object store
+	procedure string // its column in the table of pairs; empty unless it is a procedure
 	brokers   int    // the size of the cluster that it needs; 0: any
 	companion string // a scenario with this row also has that one
 
@@ -28,7 +32,9 @@ type action struct {
 	finish func(*call) (missing []int, _ error) // of a reader that must get each record in the end
 }
 
-func (a *action) fitsKind(k *kind) bool { return a.fits == nil || a.fits(k) }
+func (a *action) fitsKind(k *kind) bool {
+	return (a.fits == nil || a.fits(k)) && (isNarrow(k) || !a.narrow)
+}
 
 func (a *action) transacts() bool { return a.writer != nil && a.writer.send == nil }
 
@@ -69,10 +75,11 @@ type plan struct {
 	variant uint64   // for the choices that belong to no step
 
 	hasStandby bool
+	hasBucket  bool // a procedure needs an object store
 }
 
 func (p *plan) hasTiers() bool {
-	return slices.ContainsFunc(p.topics, func(t *topic) bool { return t.kind.tiered })
+	return p.hasBucket || slices.ContainsFunc(p.topics, func(t *topic) bool { return t.kind.tiered })
 }
 
 const stepsPerScenario = 60
@@ -102,20 +109,30 @@ func filter[T any](rows []T, keep func(T) bool) []T {
 
 func (p *planner) oneIn(n int) bool { return p.IntN(n) == 0 }
 
-func allActionRows() []*action { return slices.Concat(writers, readers, operations) }
+func allActionRows() []*action { return slices.Concat(writers, readers, operations, procedures) }
 
 // newPlan draws plans until one uses the seed's own row several times. So consecutive seeds cover all rows.
 func newPlan(seed uint64) plan {
 	rows := wantedRows()
 	row := rows[seed%uint64(len(rows))]
 	random := rand.New(rand.NewPCG(seed, 0))
-	if i := slices.IndexFunc(drills, func(d *drill) bool { return d.name == row }); i >= 0 {
-		return drawDrills(random, drills[i])
+	if *aimsAtPairs && seed%2 == 1 {
+		return drawPair(random, int(seed/2%uint64(len(features)*len(columns))))
 	}
+	if *aimsAtPairs {
+		row = rows[seed/2%uint64(len(rows))]
+	}
+	if i := slices.IndexFunc(drills, func(d *drill) bool { return d.name == row }); i >= 0 {
+		p := drawDrills(random, drills[i])
+		p.hasStandby = hasStandby(seed)
+		return p
+	}
+	needsStandby := slices.ContainsFunc(procedures, func(a *action) bool { return a.name == row && a.standby })
 	for range 10_000 {
-		p := drawPlan(random)
+		p := drawPlan(random, needsStandby || hasStandby(seed))
 		isRole := slices.ContainsFunc(p.roles, func(r *role) bool { return r.name == row })
-		if isRole || len(filter(p.steps, func(s step) bool { return s.uses(row) })) >= 4 {
+		isChain := slices.ContainsFunc(p.topics, func(t *topic) bool { return p.chainOf(t) != nil && p.chainOf(t).name == row })
+		if isRole || isChain || len(filter(p.steps, func(s step) bool { return s.uses(row) })) >= 4 {
 			return p
 		}
 	}
@@ -152,8 +169,9 @@ func (s step) uses(row string) bool {
 	return slices.Contains(rows, row)
 }
 
-func drawPlan(random *rand.Rand) plan {
+func drawPlan(random *rand.Rand, hasStandby bool) plan {
 	p := &planner{Rand: random}
+	p.hasStandby = hasStandby
 	p.bridges = p.oneIn(3)
 	p.brokers = pick(p, []int{1, 1, 3, 3, 3, 3, 3, 3, 3, 4})
 	for i := range pick(p, []int{1, 1, 2, 2, 3}) {
@@ -167,7 +185,11 @@ func drawPlan(random *rand.Rand) plan {
 	}
 	p.enable(writers, 4, 24)
 	p.enable(readers, 3, 12)
-	p.enable(operations, 5, 16)
+	p.enable(operations, 4, 12)
+	if hasStandby || p.oneIn(2) { // procedures are costly
+		p.enable(procedures, 4, 5)
+	}
+	p.hasBucket = slices.ContainsFunc(p.actions, func(a *action) bool { return a.tiers })
 	special := filter(shapes, func(s *shape) bool { return s.fits != nil && p.canWrite(s) })
 	general := filter(shapes, func(s *shape) bool { return s.fits == nil })
 	p.shapes = append(some(p, special, 1, 3), some(p, general, 1, 2)...)
@@ -175,7 +197,8 @@ func drawPlan(random *rand.Rand) plan {
 	active := 0
 	for range stepsPerScenario {
 		s := p.drawStep(pick(p, p.actions))
-		if active == 0 && p.oneIn(8) || active == 1 && p.oneIn(14) {
+		strikesProcedure := s.action.procedure != "" && active < 2 && p.oneIn(3)
+		if active == 0 && p.oneIn(8) || active == 1 && p.oneIn(14) || strikesProcedure {
 			s.strike = p.drawStrike()
 			if s.action.transacts() {
 				s.strike.requests = 1 + p.Int32N(7) // a transaction has several, and the last one decides
@@ -187,6 +210,9 @@ func drawPlan(random *rand.Rand) plan {
 			active = 0
 		}
 		s.topic.parts |= s.action.parts
+		if s.shape == atSizeLimit {
+			s.topic.sizeLimit = sizeLimit
+		}
 		p.steps = append(p.steps, s)
 	}
 	if p.brokers == stalledReplication.brokers {
@@ -203,22 +229,30 @@ func drawPlan(random *rand.Rand) plan {
 
 // insert adds a step with an action, if that fits a topic.
 func (p *planner) insert(a *action, index int) {
-	if len(p.topicsFor(a)) > 0 {
-		p.steps = slices.Insert(p.steps, index, p.drawStep(a))
+	if len(p.topicsFor(a)) == 0 {
+		return
 	}
+	s := p.drawStep(a)
+	if s.shape == atSizeLimit {
+		s.topic.sizeLimit = sizeLimit
+	}
+	p.steps = slices.Insert(p.steps, index, s)
 }
 
 // enable adds some rows of a table to the scenario, which share a weight.
 func (p *planner) enable(table []*action, most, weight int) {
 	rows := some(p, filter(table, p.canRun), 2, most)
-	for _, row := range slices.Clone(rows) {
-		rows = append(rows, filter(allActionRows(), func(a *action) bool { return a.name == row.companion && !slices.Contains(rows, a) })...)
+	for i := 0; i < len(rows); i++ { // a companion may have a companion
+		isMissing := func(a *action) bool {
+			return a.name == rows[i].companion && !slices.Contains(rows, a) && len(p.topicsFor(a)) > 0
+		}
+		rows = append(rows, filter(allActionRows(), isMissing)...)
 	}
-	p.actions = append(p.actions, slices.Repeat(rows, weight/len(rows))...)
+	p.actions = append(p.actions, slices.Repeat(rows, max(weight/len(rows), 1))...)
 }
 
 func (p *planner) canRun(a *action) bool {
-	fits := len(p.topicsFor(a)) > 0 && (a.brokers == 0 || a.brokers == p.brokers)
+	fits := len(p.topicsFor(a)) > 0 && (a.brokers == 0 || a.brokers == p.brokers) && (p.hasStandby || !a.standby)
 	return fits && (p.bridges || a.parts&withBridges == 0) && (!a.rare || p.oneIn(4))
 }
 
@@ -259,7 +293,7 @@ func (p *planner) drawStep(a *action) step {
 	if p.oneIn(16) {
 		s.idle = 30 * time.Millisecond << p.IntN(8)
 	}
-	if s.topic.kind.tiered && p.oneIn(12) {
+	if (s.topic.kind.tiered || p.hasBucket) && p.oneIn(12) {
 		s.idle = 2500 * time.Millisecond // so that later steps meet evicted records
 	}
 	return s

@@ -17,17 +17,22 @@ var readers = []*action{
 	{name: "text fetch from earliest", run: read, list: fetchEarliest, needs: mayConsume, survives: anyOutage},
 	{name: "Kafka fetch", run: read, list: fetchKafka, needs: mayConsume, survives: anyOutage},
 	{name: "Kafka fetch in a rack", run: read, list: fetchInAnyRack, needs: mayConsume, survives: anyOutage},
-	{name: "HTTP get", run: read, list: getHTTP, needs: mayConsume, survives: anyOutage},
-	{name: "JetStream get", run: read, list: getJetStream, needs: mayConsume, survives: oneBroker | noSpace},
-	{name: "JetStream consumer", run: read, list: consumeJetStream, fits: allowsGroups, needs: mayConsume, survives: oneBroker | noSpace},
+	{name: "HTTP get", run: read, list: getHTTP, narrow: true, needs: mayConsume, survives: anyOutage},
+	{name: "JetStream get", run: read, list: getJetStream, narrow: true, needs: mayConsume, survives: oneBroker | noSpace},
+	{name: "JetStream consumer", run: read, list: consumeJetStream, narrow: true, fits: allowsGroups, needs: mayConsume, survives: oneBroker | noSpace},
 	{name: "bucket get", run: getKeys, fits: isBucket, needs: mayConsume, survives: oneBroker | noSpace},
 	{name: "bucket list", run: listKeys, fits: isBucket, needs: mayConsume, survives: anyOutage},
 	{name: "WebSocket fetch", run: read, list: fetchOverWebSocket, needs: mayConsume, survives: anyOutage},
-	{name: "text group", run: commitText, fits: allowsGroups, needs: mayConsume, survives: oneBroker},
-	{name: "mixed group", run: commitMixed, fits: allowsGroups, needs: mayConsume},
+	{name: "text group", run: commitText, narrow: true, fits: allowsGroups, needs: mayConsume, survives: oneBroker},
+	{name: "mixed group", run: commitMixed, narrow: true, fits: allowsGroups, needs: mayConsume},
 	{name: "Kafka group", run: commitKafka, fits: allowsGroups, needs: mayConsume, survives: oneBroker},
 	{name: "worker", run: work, finish: finishWork, parts: withWorkers, needs: mayConsume, survives: oneBroker},
 	{name: "failing worker", run: giveUp, parts: withWorkers, needs: mayConsume, survives: oneBroker},
+	{name: "share worker", run: workInShareGroup, parts: withWorkers, needs: mayConsume, companion: "worker"},
+	{name: "slow worker", run: workSlowly, parts: withWorkers, needs: mayConsume, companion: "share worker"},
+	{name: "second queue", run: declareSecondQueue, fits: allowsGroups},
+	{name: "pending counts", run: checkPendingCounts, parts: withWorkers, companion: "worker"},
+	{name: "doctor", run: checkDiagnosis, global: true},
 	exporting("export", "first", withExport),
 	exporting("second export", "second", withSecondExport),
 }
@@ -43,7 +48,7 @@ func read(c *call) error {
 	return nil
 }
 
-func getText(c *call) ([]model.Record, error) { return c.get(c.topic.name) }
+func getText(c *call) ([]model.Record, error) { return c.get(c.topic.log()) }
 
 // allRecords is more than any topic of a scenario has.
 const allRecords = 10_000
@@ -60,20 +65,28 @@ func (c *call) getSome(address string, count int) ([]model.Record, error) {
 }
 
 func fetchText(c *call) ([]model.Record, error) {
+	start, err := c.logStart()
+	if err != nil {
+		return nil, err
+	}
+	return c.fetch(fmt.Sprint(start))
+}
+
+func (c *call) logStart() (int64, error) {
 	var offsets struct {
 		Partitions [1]struct {
 			Start int64 `json:"log_start"`
 			Error string
 		}
 	}
-	if err := c.query("OFFSETS "+c.topic.name, &offsets); err != nil {
-		return nil, err
+	if err := c.query("OFFSETS "+c.topic.log(), &offsets); err != nil {
+		return 0, err
 	}
 	only := offsets.Partitions[0]
 	if only.Start < 0 { // as a position, it would mean the last record
-		return nil, &answerError{code: only.Error, text: "the start of the log is unknown", definite: true}
+		return 0, &answerError{code: only.Error, text: "the start of the log is unknown", definite: true}
 	}
-	return c.fetch(fmt.Sprint(only.Start))
+	return only.Start, nil
 }
 
 func fetchEarliest(c *call) ([]model.Record, error) { return c.fetch("earliest") }
@@ -81,7 +94,7 @@ func fetchEarliest(c *call) ([]model.Record, error) { return c.fetch("earliest")
 func (c *call) fetch(position string) ([]model.Record, error) {
 	var log batchReader
 	for ; ; position = fmt.Sprint(log.next) {
-		answer, err := c.text().ask(fmt.Sprintf("FETCH %s/0@%s", c.topic.name, position))
+		answer, err := c.text().ask(fmt.Sprintf("FETCH %s@%s", c.topic.log(), position))
 		if err != nil || len(answer.parts) == 0 {
 			return log.records, err
 		}

@@ -32,6 +32,21 @@ type draft struct {
 
 var ordinary = &shape{name: "ordinary", apply: func(*call, *draft) {}}
 
+// sizeLimit is the message.bytes of a topic that gets records of that size. It is low, because each reader gets them.
+const sizeLimit = 48 << 10
+
+var atSizeLimit = &shape{
+	name: "at the size limit",
+	fits: func(_ *kind, w *writer) bool { return w.timestamps && !w.batches }, // the other writers add headers or framing
+	apply: func(_ *call, d *draft) {
+		size := sizeLimit - len(d.Key)
+		for name, value := range d.Headers {
+			size -= len(name) + len(value)
+		}
+		d.Value = noise(d.ID, size)
+	},
+}
+
 var shapes = []*shape{
 	ordinary,
 	{name: "binary", apply: func(_ *call, d *draft) { d.Value = append(noise(d.ID, 40), "\r\n\x00\xff"...) }},
@@ -40,12 +55,13 @@ var shapes = []*shape{
 	}},
 	{name: "null", apply: func(_ *call, d *draft) { d.Value = nil }},
 	{name: "empty", apply: func(_ *call, d *draft) { d.Value = []byte{} }},
-	{name: "large", apply: func(_ *call, d *draft) {
+	{name: "large", apply: func(c *call, d *draft) {
 		d.Value = noise(d.ID, 10_000)
-		if d.number%16 == 0 { // rarely, because each reader gets it
+		if d.number%16 == 0 && c.topic.sizeLimit == 0 { // rarely, because each reader gets it
 			d.Value = noise(d.ID, 150_000)
 		}
 	}},
+	atSizeLimit,
 	{name: "compressed", fits: inBatches, apply: func(c *call, d *draft) {
 		d.Value = bytes.Repeat(d.Value, 50)
 		d.codec = record.Codec(1 + c.number%4)
@@ -59,6 +75,9 @@ var shapes = []*shape{
 	{name: "microseconds", fits: inBatches, apply: func(_ *call, d *draft) { d.Timestamp = time.Now().UnixMicro() }},
 	{name: "copied headers", apply: copyHeaders},
 	{name: "key of another subject", fits: withFreeKeys, apply: func(c *call, d *draft) {
+		if c.topic.count > 1 { // the key would choose another partition
+			return
+		}
 		d.Key = c.topic.prefix + keys[c.number%len(keys)]
 		d.Contained = !c.may(mayProduce)
 	}},

@@ -93,6 +93,7 @@ func (w *world) shutDown(b *broker, cleanly bool) {
 		testcluster.PowerLoss(b)
 	}
 	w.allowLossOfMemory(&strike{fault: &fault{kills: true}})
+	w.upsets++
 	clear(w.pool)
 }
 
@@ -124,7 +125,7 @@ func (w *world) rebuild() {
 	w.cluster.StartAll()
 	w.settle()
 	for _, t := range w.topics {
-		w.makeLeader(t, w.leaderIndex(t)+1)
+		t.eachPartition(func() { w.makeLeader(t, w.leaderIndex(t)+1) })
 		w.insist(t, "repeat a write", func(c *call) error { return ignoreIdle(repeatWrite(c)) })
 	}
 }

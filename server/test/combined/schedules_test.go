@@ -74,7 +74,7 @@ func checkSchedules(c *call) error {
 		return ignore(err, "UNKNOWN_TOPIC")
 	}
 	for _, s := range all {
-		isRevoked := c.rights[operator] == 0 && strings.Contains(s.Error, "user "+operator.name)
+		isRevoked := (c.rights[operator] == 0 || c.hasOrphans) && strings.Contains(s.Error, "user "+operator.name)
 		if isRevoked {
 			_ = c.cancel(s.Subject) // it is retried
 		}

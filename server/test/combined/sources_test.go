@@ -2,6 +2,7 @@ package combined
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"net"
@@ -25,11 +26,12 @@ type collector struct {
 	stored []model.Record // at the last audit
 }
 
-func (t *topic) collectorName() string { return "all_" + t.name }
+func (t *topic) collectorName() string { return "all_" + t.firstName }
 
 func (t *topic) collectorConfig() object {
 	return object{
 		"name":              t.collectorName(),
+		"max_msg_size":      cmp.Or(t.sizeLimit, -1),
 		"sources":           []object{{"name": t.name, "subject_transforms": []object{{"src": ">", "dest": "copied.>"}}}},
 		"subject_transform": object{"src": "copied.>", "dest": storedPrefix + ">"},
 		"republish":         object{"src": "stored.>", "dest": republishedPrefix + "stored.>"},
@@ -48,11 +50,16 @@ func createCollector(c *call) error {
 	if err := c.api("STREAM.CREATE."+c.topic.collectorName(), c.topic.collectorConfig(), nil); err != nil {
 		return err
 	}
-	_, err := c.awaitSource() // records that are deleted before its start would be no gap
+	_, err := c.awaitSource(c.topic.collectorName()) // records that are deleted before its start would be no gap
 	return err
 }
 
-func moveCollector(c *call) error { return c.movePartition(c.topic.collectorName()) }
+// adoptCollector makes the step's user the owner, and the topic with its present name the source.
+func adoptCollector(c *call) error {
+	return c.api("STREAM.UPDATE."+c.topic.collectorName(), c.topic.collectorConfig(), nil)
+}
+
+func moveCollector(c *call) error { return c.movePartition(c.topic.collectorName() + "/0") }
 
 // sourceInfo is the state of a source in STREAM.INFO.
 type sourceInfo struct {
@@ -61,9 +68,9 @@ type sourceInfo struct {
 }
 
 // awaitSource returns an error unless the source has read all records.
-func (c *call) awaitSource() (sourceInfo, error) {
+func (c *call) awaitSource(stream string) (sourceInfo, error) {
 	var info struct{ Sources [1]sourceInfo }
-	err := c.api("STREAM.INFO."+c.topic.collectorName(), nil, &info)
+	err := c.api("STREAM.INFO."+stream, nil, &info)
 	source := info.Sources[0]
 	isWaiting := source.Error.Description != "" && !strings.Contains(source.Error.Description, "gap at")
 	if err == nil && (source.Lag > 0 || isWaiting) {
@@ -72,21 +79,26 @@ func (c *call) awaitSource() (sourceInfo, error) {
 	return source, err
 }
 
+// sourceDelay is the time in which a source learns of new records, so that its lag must count them.
+const sourceDelay = 100 * time.Millisecond
+
 // auditSources needs a healthy cluster.
 func (w *world) auditSources() {
 	for _, t := range w.origins() {
 		w.row = "audit of the source"
-		if w.tokens[operator] != "" && w.rights[operator] == 0 {
-			w.insist(t, "become the owner", func(c *call) error { return c.api("STREAM.UPDATE."+t.collectorName(), t.collectorConfig(), nil) })
-		}
+		pause(sourceDelay)
 		w.insist(t, "wait for the source", checkCollector)
+		if w.chainOf(t) != nil {
+			pause(sourceDelay)
+			w.insist(t, "wait for the second source", checkChain)
+		}
 	}
 }
 
 func checkCollector(c *call) error {
 	t := c.topic
 	republished := c.subscribers.received(t) // first, because the stream may still grow
-	source, err := c.awaitSource()
+	source, err := c.awaitSource(c.topic.collectorName())
 	if err != nil {
 		return err
 	}
@@ -101,13 +113,18 @@ func checkCollector(c *call) error {
 	}
 	t.collector.stored = stored
 	c.checkRepublished(republished, stored)
-	missing := t.ReadSourced(c.originalsOf(stored), model.Source{
+	events := model.Source{
 		MayMiss:   source.Missed > 0 || isStream(t.kind) || t.kind.limits.Compacted || t.kind.volatile,
 		IsRewound: source.Rewinds > 0,
-	})
+	}
+	originals := c.originalsOf(stored)
+	var missing []int
+	for _, log := range t.logs {
+		missing = append(missing, log.ReadSourced(t.recordsOf(log, originals), events)...)
+	}
 	c.collect(t)
 	if len(missing) > 0 {
-		return fmt.Errorf("the stream lacks the records %v, and its source reports %+v", missing, source)
+		c.misreportf(t, "the stream lacks the records %v, and its source reports %+v", missing, source)
 	}
 	return nil
 }
@@ -116,11 +133,11 @@ func checkCollector(c *call) error {
 func (c *call) originalsOf(stored []model.Record) (all []model.Record) {
 	for _, r := range stored {
 		source := strings.Fields(r.Headers["Nats-Stream-Source"])
-		if len(source) != 5 || source[0] != c.topic.name || r.Subject != storedPrefix+source[4] {
+		if len(source) != 5 || !strings.HasPrefix(source[0], c.topic.firstName) || r.Subject != storedPrefix+source[4] {
 			detail := fmt.Sprintf("the copy of record %d has the subject %q and the source %q", r.ID, r.Subject, source)
 			c.report(c.topic, model.Violation{Symptom: model.Changed, Detail: detail})
 		}
-		r.Offset = number(source[1]) - 1
+		r.Offset = offsetOf(number(source[1]))
 		if r.Key == r.Subject { // the default key follows the subject
 			r.Key = source[4]
 		}

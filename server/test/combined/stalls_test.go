@@ -13,7 +13,7 @@ const (
 	readPatience  = 450 * time.Millisecond // the leader needs 100 ms for each confirmation of its leadership
 )
 
-var stalledReplication = &action{name: "stalled replication", run: stallAndFailOver, fits: isReplicated, brokers: 3, global: true, rare: true}
+var stalledReplication = &action{name: "stalled replication", run: stallAndFailOver, narrow: true, fits: isReplicated, brokers: 3, global: true, rare: true}
 
 func named(table []*action, name string) *action {
 	return filter(table, func(a *action) bool { return a.name == name })[0]

@@ -1,8 +1,6 @@
 package combined
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"reflect"
 	"regexp"
@@ -10,18 +8,15 @@ import (
 	"strings"
 	"time"
 
-	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/server/test/combined/model"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim/membucket"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // peerMirror is the name of the mirror that each of the two clusters has of the other one.
 const peerMirror = "peer"
-
-// checkTime is the time in which a mirror checks its source again.
-const checkTime = 2500 * time.Millisecond
 
 // These arguments of allowStop are no names of topics.
 const (
@@ -29,17 +24,18 @@ const (
 	allTopics   = "all topics"
 )
 
-var (
-	mirrorUser = &user{name: "mirror", rules: []string{"backup cluster"}}
-	localAdmin = &user{name: "local", rights: mayAdminister}
-)
+var mirrorUser = &user{name: "mirror", rules: []string{"backup cluster"}}
 
 // standby is the cluster that copies the scenario's cluster. A switchover exchanges the two.
 type standby struct {
-	*world                    // has only the cluster and the token of an administrator
-	causes     map[string]int // for which a copy may still stop, by the arguments of allowStop
-	hasWayBack bool           // the primary has a mirror too
-	demoted    time.Time      // the end of the last switchover
+	*world                        // has only the cluster and the token of an administrator
+	causes        map[string]int  // for which a copy may still stop, by the arguments of allowStop
+	untiered      map[string]bool // the topics whose copies may have lost evicted records, or may wait because they are tiered
+	hasFailedOver bool            // a promotion was forced
+	isReturning   bool            // it is a former primary that is not fenced yet, so it must have no bridges
+	hasWayBack    bool            // the primary has a mirror too
+	quietSince    time.Time       // neither the steps nor a repair have changed anything since then
+	demoted       time.Time       // the end of the last switchover
 }
 
 // connectStandby starts the standby, or points it at the cluster that has replaced its source.
@@ -51,10 +47,12 @@ func (w *world) connectStandby() {
 		brokers := []int{1, 1, 3}[w.variant>>8%3]
 		s := newWorld(w.t, plan{brokers: brokers, topics: w.topics}, w.journal)
 		s.row = "standby"
-		s.cluster = sim.StartRemote(w.t, testcluster.Options{
-			Brokers: brokers, Alone: brokers == 1, Kafka: true, WebSocket: true, Racks: true, Auth: provider{},
-		})
-		w.standby = &standby{world: s, causes: map[string]int{}}
+		if w.hasTiers() {
+			s.objects = membucket.New()
+		}
+		s.cluster = sim.StartRemote(w.t, s.clusterOptions())
+		w.standby = &standby{world: s, causes: map[string]int{}, untiered: map[string]bool{}}
+		localAdmin := &user{name: fmt.Sprint("local", w.stepCount), rights: mayAdminister} // a backup may have that of an earlier standby
 		s.addUser(localAdmin)
 		s.tokens[admin] = s.tokens[localAdmin]
 	}
@@ -70,7 +68,11 @@ func (w *world) configure() {
 	}
 	config := w.bridges
 	if s := w.standby; s != nil {
-		sim.Reload(s.cluster, w.bridges+mirrorOf(w.cluster))
+		bridges := w.bridges
+		if s.isReturning {
+			bridges = ""
+		}
+		sim.Reload(s.cluster, bridges+mirrorOf(w.cluster))
 		if s.hasWayBack {
 			config += mirrorOf(s.cluster)
 		}
@@ -92,6 +94,7 @@ func (w *world) disturbStandby(after step) {
 	b := w.standby.cluster.Brokers[after.entry%w.standby.brokers]
 	w.logf(nil, "standby", "its broker %d loses power", b.ID)
 	testcluster.PowerLoss(b)
+	w.standby.upsets++
 	b.Start()
 }
 
@@ -118,6 +121,9 @@ func (s *standby) needCause(what, stop string) {
 // leftOver matches the warning about a group or user of a source that was replaced.
 var leftOver = regexp.MustCompile(`^the source lacks (group|user) (\S+), and has no record`)
 
+// localGroup matches the obstacles about a group of a former primary or of a replaced source, which the present source does not know.
+var localGroup = regexp.MustCompile(`^group (\S+) does not follow the source, because a local group|^the local group (\S+) has offsets`)
+
 // repairsFor returns the commands with which an operator would make a mirror follow again.
 func (s *standby) repairsFor(m *answer.Mirror) (commands []string) {
 	if m.Standby.Stopped != "" {
@@ -126,9 +132,21 @@ func (s *standby) repairsFor(m *answer.Mirror) (commands []string) {
 	}
 	for _, t := range m.Topics {
 		mayStay := t.IsKept || slices.Contains(m.Standby.Kept, t.Name) && s.causes[allTopics] == 0
-		if t.State == answer.MirrorStopped && !mayStay {
+		differs := slices.ContainsFunc(m.Standby.Differences, func(d answer.Difference) bool { return d.Topic == t.Name })
+		isWaiting := t.State == answer.MirrorWaiting && s.untiered[t.Name]
+		switch {
+		case t.State == answer.MirrorStopped && (differs || !mayStay):
 			s.needCause(t.Name, t.Error)
 			commands = append(commands, "TOPIC DELETE "+t.Name)
+		case isWaiting && strings.Contains(t.Error, "delete the copy"):
+			commands = append(commands, "TOPIC DELETE "+t.Name)
+		case isWaiting && strings.Contains(t.Error, "tier"):
+			commands = append(commands, "TOPIC ALTER "+t.Name+" tier=off accept_delete=true")
+		}
+	}
+	for _, obstacle := range m.Standby.Obstacles {
+		if match := localGroup.FindStringSubmatch(obstacle); match != nil && (s.hasFailedOver || s.causes[allTopics] > 0) {
+			commands = append(commands, "GROUP DELETE "+match[1]+match[2])
 		}
 	}
 	for _, warning := range m.Warnings {
@@ -149,18 +167,30 @@ func (s *standby) tend(c *call) error {
 	if m.Standby == nil {
 		return fmt.Errorf("the mirror has no role: %s", m.Error)
 	}
+	if m.CheckedSeconds > time.Since(s.quietSince).Seconds() {
+		return fmt.Errorf("the last check has preceded the last change, and the mirror is %s: %s", m.State, m.Error)
+	}
 	repairs := s.repairsFor(&m)
 	for _, command := range repairs {
+		s.logf(nil, "standby", "%s", command)
 		if err := c.command("%s", command); err != nil {
 			return fmt.Errorf("%s: %w", command, err)
 		}
 	}
 	if len(repairs) > 0 {
-		pause(checkTime) // the status is that of the last check
+		s.quietSince = time.Now()
 		return fmt.Errorf("the mirror has needed %q", repairs)
 	}
 	if m.Error != "" || len(m.Standby.Pending)+len(m.Standby.Obstacles) > 0 {
 		return fmt.Errorf("the mirror reports %q, waits for %q, and has the obstacles %q", m.Error, m.Standby.Pending, m.Standby.Obstacles)
+	}
+	for _, t := range s.topics { // the topic of the concurrent clients may never be synced
+		isSynced := func(copied answer.MirrorTopic) bool {
+			return copied.Name == t.name && copied.State == answer.MirrorSynced
+		}
+		if !slices.ContainsFunc(m.Topics, isSynced) {
+			return fmt.Errorf("the copy of %s is not synced: %+v", t.name, m.Topics)
+		}
 	}
 	if s.causes[wholeMirror] == 0 { // the mirror has noticed the new source, and has replaced all copies
 		delete(s.causes, allTopics)
@@ -168,102 +198,42 @@ func (s *standby) tend(c *call) error {
 	return nil
 }
 
-// tendStandby needs a healthy primary.
+// tendStandby waits until the mirror is synced, and checks that statement. It needs a settled primary.
 func (w *world) tendStandby() {
-	if s := w.standby; s != nil {
-		s.insist(w.topics[0], "wait for the standby", s.tend)
-		w.subscribe(s.world)
-	}
-}
-
-// switchOver makes the standby the scenario's cluster, and the primary its standby.
-func (w *world) switchOver() {
 	s := w.standby
 	if s == nil {
 		return
 	}
-	w.row = "switchover"
-	w.settle()
-	w.insist(w.topics[0], "abort the open transactions", abortTransactions)
-	pause(checkTime)
-	w.tendStandby()
-	if !s.hasWayBack {
-		s.hasWayBack = true
-		w.configure()
+	s.endFaults()
+	s.quietSince = time.Now().Add(sourceDelay)
+	if w.hasTiers() { // after a read that has waited for the object store, the mirror pauses several times as long
+		_ = s.asAdmin(w.topics[0]).retry(s.tend)
 	}
-	w.insist(w.topics[0], "wait for the way back", checkWayBack)
-	w.insist(w.topics[0], "compare the copies", compareCopies)
-	w.logf(nil, w.row, "to a cluster with %d brokers", s.brokers)
-	if err := w.runSwitchover(); err != nil {
-		w.report(w.topics[0], model.Violation{Symptom: model.Stalled, Detail: err.Error()})
-	}
-	w.cluster, s.cluster = s.cluster, w.cluster
-	w.brokers, s.brokers = s.brokers, w.brokers
-	s.tokens[admin] = w.tokens[admin]
-	s.demoted = time.Now()
-	clear(s.causes)
-	clear(w.pool)
-}
-
-// abortTransactions ends those that drills and concurrent clients have left, for whose timeouts the fence would wait.
-func abortTransactions(c *call) error {
-	var list answer.Transactions
-	err := c.query("TXN LIST", &list)
-	for _, x := range list.Transactions {
-		err = errors.Join(err, c.command("TXN ABORT %s", x.ID))
-	}
-	return err
-}
-
-func checkWayBack(c *call) error {
-	var m answer.Mirror
-	err := c.query("MIRROR INFO "+peerMirror, &m)
-	if err == nil && m.State != answer.MirrorIdle && m.State != answer.MirrorPromoted {
-		return fmt.Errorf("the mirror is %s: %s", m.State, m.Error)
-	}
-	return err
-}
-
-func (w *world) runSwitchover() error {
-	ctx, cancel := context.WithTimeout(w.t.Context(), progressTimeout)
-	defer cancel()
-	var clients []*trunkline.Client
-	for _, side := range []*world{w.standby.world, w} {
-		client, err := side.asAdmin(w.topics[0]).dialClient(ctx)
-		if err != nil {
-			return err
-		}
-		defer func() { _ = client.Close() }() // the command has its outcome
-		clients = append(clients, client)
-	}
-	options := trunkline.SwitchoverOptions{Progress: w.writeDuringSwitchover}
-	result, err := clients[0].SwitchOver(ctx, peerMirror, clients[1], options)
-	if errors.Is(err, trunkline.ErrDiverged) {
-		return fmt.Errorf("%w: %+v", err, result.Differences)
-	}
-	return err
-}
-
-// writeDuringSwitchover gives the bridges work directly before each step, so that the fence meets records in flight.
-func (w *world) writeDuringSwitchover(next string, reasons []string) {
-	if len(reasons) > 0 || len(w.drills) > 0 {
-		return
-	}
+	s.insist(w.topics[0], "wait for the standby", s.tend)
+	w.subscribe(s.world)
 	for _, t := range w.topics {
-		w.writeToImport(t)
-		if strings.HasPrefix(next, "fence") {
-			w.perform(step{action: writers[0], topic: t, user: admin, shape: ordinary, key: keys[0]})
+		if !t.kind.volatile || s.upsets == 0 { // a restart empties a copy in memory
+			t.eachPartition(func() { s.insist(t, "read the synced copy", checkCopy) })
 		}
 	}
-	w.row = "switchover"
 }
 
-func (w *world) writeToImport(t *topic) {
-	for _, a := range writers {
-		if t.has(a.parts & withImport) {
-			w.perform(step{action: a, topic: t, user: admin, shape: ordinary, key: keys[0]})
-		}
+// checkCopy checks that a copy has all that the model requires of the primary, and accepts no record.
+func checkCopy(c *call) error {
+	position, err := c.position()
+	if err != nil {
+		return err
 	}
+	records, err := getText(c)
+	if err != nil {
+		return err
+	}
+	c.topic.Read(records)
+	c.topic.ReadCopiedPosition(position)
+	if c.command("SEND %s unwanted", c.topic.log()) == nil {
+		c.report(c.topic, model.Violation{Symptom: model.Unexpected, Detail: "both clusters accept records"})
+	}
+	return nil
 }
 
 // compareCopies checks that the standby has the records of the topics without a model, such as those of drills, dead letters
@@ -277,7 +247,7 @@ func compareCopies(c *call) error {
 	}
 	for _, copied := range m.Topics {
 		hasModel := slices.ContainsFunc(c.topics, func(t *topic) bool { return t.name == copied.Name })
-		if hasModel || copied.IsKept || slices.Contains(m.Standby.Kept, copied.Name) {
+		if hasModel || copied.State == answer.MirrorPromoted || copied.IsKept || slices.Contains(m.Standby.Kept, copied.Name) {
 			continue
 		}
 		var info struct{ Settings object }

@@ -6,10 +6,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/server/test/combined/model"
-	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
-
-func isTiered(k *kind) bool { return k.tiered }
 
 func release(c *call) error { return c.command("TIER RELEASE %s", c.topic.name) }
 
@@ -36,6 +33,9 @@ func findTierID(c *call) error {
 
 // releaseAndTakeBack may be interrupted by faults and open transactions.
 func releaseAndTakeBack(c *call) error {
+	if !c.turnTieringOn() {
+		return errNothingToDo
+	}
 	if release(c) != nil {
 		c.doubtful = true
 		c.settle()
@@ -51,11 +51,15 @@ func releaseAndTakeBack(c *call) error {
 // takeOverElsewhere replaces the cluster by a new one, from a backup and the bucket. The topics are released or not.
 func takeOverElsewhere(c *call) error {
 	c.settle()
+	if !c.turnTieringOn() {
+		return errNothingToDo
+	}
 	if c.nats != nil {
 		c.stopBridges(c.topics...)
 	}
+	tiered := filter(c.topics, c.isTieredNow)
 	forTiered := func(what string, request func(*call) error) {
-		for _, t := range filter(c.topics, func(t *topic) bool { return t.kind.tiered }) {
+		for _, t := range tiered {
 			c.insist(t, what, request)
 		}
 	}
@@ -80,7 +84,7 @@ func (c *call) reuseOffsets(lose func()) {
 	if t.kind.limits == (model.Limits{}) && !t.has(withBridges) {
 		c.insist(t, "write a record that will be lost", func(c *call) error {
 			var offsets struct{ Partitions [1]struct{ Offset int64 } }
-			if err := c.query("OFFSETS "+t.name+"/0@latest", &offsets); err != nil {
+			if err := c.query("OFFSETS "+t.log()+"@latest", &offsets); err != nil {
 				return err
 			}
 			if end == model.NoOffset {
@@ -90,8 +94,11 @@ func (c *call) reuseOffsets(lose func()) {
 			if t.kind.subjects {
 				subject = t.prefix + "lost"
 			}
+			if t.count > 1 {
+				subject = t.log()
+			}
 			return errors.Join(c.command("SEND %s %s", subject, lostValue), ignore(c.command("GROUP CREATE %s", t.group()), "GROUP_EXISTS"),
-				c.command("GROUP SEEK %s %s/0@latest force=true", t.group(), t.name))
+				c.command("GROUP SEEK %s %s@latest force=true", t.group(), t.log()))
 		})
 		t.Position.Set(end, model.Acked)
 	}
@@ -104,6 +111,7 @@ func (c *call) reuseOffsets(lose func()) {
 // takeOverLostLog deletes the log of a single server, when the bucket has all records of the model.
 func takeOverLostLog(c *call) error {
 	c.settle()
+	c.turnTieringOn()
 	c.insist(c.topic, "find the history", findTierID)
 	c.insist(c.topic, "upload all records", release)
 	c.insist(c.topic, "take the topic back", takeOver)
@@ -118,27 +126,6 @@ func takeOverLostLog(c *call) error {
 		c.insist(c.topic, "delete the log", func(*call) error { return b.Files().RemoveAll(b.Dir(c.topic.name, 0)) })
 		b.Start()
 		c.insist(c.topic, "take the lost log over", takeOver)
-	})
-	return nil
-}
-
-// electUnclean elects a replica that has all records of the model, but was stopped since.
-func electUnclean(c *call) error {
-	c.settle()
-	stale := c.cluster.Brokers[1+c.number%2] // the administrator uses the first broker
-	stale.Stop()
-	c.allowLossOfMemory(&strike{fault: &fault{kills: true}})
-	if c.topic.kind.tiered { // an upload would save the record
-		c.intercept(refuseObjects)
-	}
-	c.reuseOffsets(func() {
-		testcluster.Kill(c.cluster.Others(stale)...)
-		c.repair()
-		stale.Start()
-		c.insist(c.topic, "elect the stale replica", func(c *call) error {
-			return c.command("CLUSTER ELECT %s/0 unclean=true", c.topic.name)
-		})
-		c.cluster.StartAll()
 	})
 	return nil
 }

@@ -113,7 +113,7 @@ func workInText(c *call) error {
 	err = cmp.Or(err, c.commitStaged(x)) // after an error, this must abort
 	if outcome := c.groupOutcome(x); outcome != model.Refused {
 		for _, job := range jobs {
-			c.topic.Acknowledge(job.ID, outcome)
+			c.topic.holderOf(job.ID).Acknowledge(job.ID, outcome)
 		}
 	}
 	return err

@@ -57,6 +57,7 @@ func (c *call) writeAll(x *transaction, send func([]*draft) (int64, error)) erro
 	first := c.step
 	defer func() { c.step = first }()
 	c.topic = c.other
+	c.topic.useKey(c.key)
 	c.shape = ordinary
 	return c.writePart(x, send)
 }

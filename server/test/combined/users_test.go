@@ -49,7 +49,7 @@ var users = []*user{
 	{name: "app", rights: mayProduce | mayConsume, rules: []string{"produce,consume topic:>", "create,consume group:>", anyTransaction}},
 	{
 		name: "auditor", rights: mayConsume, confined: true,
-		rules: []string{"produce,consume topic:t1", "consume topic:KV_t1", "produce topic:> deny=true", "consume group:>", anyTransaction},
+		rules: []string{"produce,consume topic:t1>", "consume topic:KV_t1", "produce topic:> deny=true", "consume group:>", anyTransaction},
 	},
 	{
 		name: "streams@shop", rights: mayProduce | mayConsume,
@@ -121,6 +121,7 @@ func changeRules(c *call) error {
 	defer subscriber.close()
 	isSubscribed := subscriber.command("SUB %s@latest 1", c.topic.name) == nil
 	verb := "DELETE"
+	c.upsets++
 	c.rights[operator] ^= operator.rights
 	if c.rights[operator] != 0 {
 		verb = "ADD"

@@ -27,19 +27,19 @@ type world struct {
 	plan
 	damage
 	*journal
-	t            *testing.T
-	cluster      *testcluster.Cluster
-	objects      *membucket.Bucket // nil without tiered topics; it outlasts the cluster
-	nats         *natsServer       // nil without bridges
-	standby      *standby          // may be nil
-	bridges      string            // their section of the configuration
-	tokens       map[*user]string
-	rights       map[*user]rights
-	pool         map[poolKey]pooled
-	workload     *workload // nil unless concurrent clients run
-	subscribers  *subscribers
-	lastID       int // of a record
-	backupDir    string
+	t           *testing.T
+	cluster     *testcluster.Cluster
+	objects     *membucket.Bucket // nil without tiered topics; it outlasts the cluster
+	nats        *natsServer       // nil without bridges
+	standby     *standby          // may be nil
+	bridges     string            // their section of the configuration
+	tokens      map[*user]string
+	rights      map[*user]rights
+	pool        map[poolKey]pooled
+	workload    *workload // nil unless concurrent clients run
+	subscribers *subscribers
+	lastID      int // of a record
+	operated
 	transactions []*transaction // since the last settle
 	row          string         // the action that runs
 }
@@ -87,19 +87,23 @@ func play(t *testing.T, p plan, j *journal) {
 	w.compareReplicas()
 }
 
-func (w *world) startCluster() {
+func (w *world) clusterOptions() testcluster.Options {
 	setDefaults := func(b *testcluster.Broker) {
 		for _, t := range w.topics {
 			b.Setenv(t.kind.defaults...)
 		}
 	}
+	return testcluster.Options{
+		Brokers: w.brokers, Alone: w.brokers == 1, Kafka: true, WebSocket: true, Racks: true, Prepare: setDefaults,
+		Auth: provider{}, Bucket: w.objects, Env: []string{"TRUNKLINE_TIER_DELETE_DELAY=12s"},
+	}
+}
+
+func (w *world) startCluster() {
 	if w.objects == nil && w.hasTiers() {
 		w.objects = membucket.New()
 	}
-	w.cluster = sim.Start(w.t, testcluster.Options{
-		Brokers: w.brokers, Alone: w.brokers == 1, Kafka: true, WebSocket: true, Racks: true, Prepare: setDefaults,
-		Auth: provider{}, Bucket: w.objects, Env: []string{"TRUNKLINE_TIER_DELETE_DELAY=12s"},
-	})
+	w.cluster = sim.Start(w.t, w.clusterOptions())
 	clear(w.tokens)
 	clear(w.pool)
 	for _, u := range users {
@@ -118,6 +122,9 @@ func (w *world) setUp() {
 	}
 	for _, t := range w.origins() {
 		w.insist(t, "create the stream with a source", createCollector)
+		if w.chainOf(t) != nil {
+			w.insist(t, "create the second stream with a source", createChain)
+		}
 	}
 	if slices.ContainsFunc(w.topics, func(t *topic) bool { return t.has(withBridges) }) {
 		w.startNATS()
@@ -158,6 +165,7 @@ func (w *world) close() {
 func (w *world) runStep(s step) {
 	w.stepCount++
 	pause(s.idle)
+	s.topic.useKey(s.key)
 	if s.strike != nil {
 		w.arm(s)
 	}
@@ -187,6 +195,9 @@ func (w *world) allowLossOfMemory(s *strike) {
 // perform makes the request of a step. It retries as long as the request is promised to succeed.
 func (w *world) perform(s step) {
 	w.row = s.action.name
+	if s.action.procedure != "" {
+		w.upsets++
+	}
 	c := &call{world: w, step: s}
 	err := c.attempt()
 	waits := s.patient || len(w.active) == 0
@@ -198,16 +209,28 @@ func (w *world) perform(s step) {
 	}
 }
 
+// applies reports whether the step still fits its topic and the cluster, which procedures change.
+func (c *call) applies() bool {
+	hasBrokers := c.action.brokers == 0 || c.action.brokers == c.brokers
+	return hasBrokers && (c.topic.count == 1 || !c.action.narrow)
+}
+
 // attempt runs the action once, and reports the violations that this shows.
 func (c *call) attempt() error {
 	c.notes = nil
 	c.producer = nil
+	if c.key != "" {
+		c.topic.useKey(c.key)
+	}
 	allowed := c.isAllowed()
 	event := c.logf(c.topic, c.action.name, "as %s at broker %d", c.user.name, c.broker().ID)
 	if c.action.global {
 		event.topic = nil
 	}
-	err := c.action.run(c)
+	err := errNothingToDo
+	if c.applies() {
+		err = c.action.run(c)
+	}
 	c.awaitFault()
 	if err == nil {
 		c.keepConnections()
@@ -232,6 +255,8 @@ func (c *call) attempt() error {
 	case err == nil:
 		c.count(event.rows...)
 		c.count(c.topic.kind.name, c.user.name)
+		c.topic.usedRows[c.action.name] = true
+		c.countPairs()
 	case !allowed && (isRefusal(err) || strings.Contains(err.Error(), "NOT_ALLOWED")):
 		event.isIdle = true
 	default:

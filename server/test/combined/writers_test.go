@@ -57,7 +57,7 @@ var writers = []*action{
 	transacting(staging, action{name: "text commit", run: commitInText}),
 	transacting(staging, action{name: "text abort", run: abortInText}),
 	transacting(staging, action{name: "text commit without answer", run: disconnectInText}),
-	transacting(staging, action{name: "text commit with position", run: advanceInText, needs: mayConsume, companion: "text commit"}),
+	transacting(staging, action{name: "text commit with position", run: advanceInText, narrow: true, needs: mayConsume, companion: "text commit"}),
 	transacting(staging, action{name: "text commit with acks", run: workInText, needs: mayConsume, parts: withWorkers, companion: "text commit"}),
 	transacting(producing, action{name: "Kafka commit", run: inKafka((*kafkaProducer).commit)}),
 	transacting(producing, action{name: "Kafka abort", run: inKafka((*kafkaProducer).abort)}),
@@ -65,7 +65,7 @@ var writers = []*action{
 	transacting(producing, action{name: "fenced Kafka commit", run: inKafka((*kafkaProducer).outlive)}),
 	transacting(producing, action{name: "late Kafka commit", run: inKafka((*kafkaProducer).repeatLate)}),
 	transacting(producing, action{
-		name: "Kafka commit with position", run: inKafka((*kafkaProducer).advanceGroup),
+		name: "Kafka commit with position", run: inKafka((*kafkaProducer).advanceGroup), narrow: true,
 		needs: mayConsume, companion: "Kafka commit",
 	}),
 }
@@ -157,6 +157,7 @@ func repeatWrite(c *call) error {
 	sender := &call{world: c.world, step: last.step, producer: last.producer}
 	defer sender.close()
 	sender.entry = c.entry
+	c.topic.useKey(last.key)
 	if !sender.isAllowed() { // only its user may use a producer id
 		return errNothingToDo
 	}
@@ -185,7 +186,7 @@ func publishText(c *call, drafts []*draft) (int64, error) {
 
 func produceText(c *call, drafts []*draft) (int64, error) {
 	batch := encodeBatch(drafts)
-	answer, err := c.text().ask(fmt.Sprintf("PRODUCE %s/0 %d\r\n%s", c.topic.name, len(batch), []byte(batch)))
+	answer, err := c.text().ask(fmt.Sprintf("PRODUCE %s %d\r\n%s", c.topic.log(), len(batch), []byte(batch)))
 	return offsetIn(answer.line), err
 }
 

@@ -46,6 +46,8 @@ const (
 
 	Unauthorised Symptom = "permissions: effect without the permission"
 
+	Misreported Symptom = "reports: not true"
+
 	WrongResult Symptom = "drills: not the documented result"
 
 	Stalled     Symptom = "progress: requests keep failing"

@@ -62,6 +62,35 @@ func (t *Topic) GiveUp(id int, outcome Outcome) {
 	}
 }
 
+// FinishLate notes that a worker has processed or given up a record which other workers may have got meanwhile. If one of
+// them has made it a dead letter, the request may have no effect.
+func (t *Topic) FinishLate(id int, givesUp bool, outcome Outcome) {
+	switch e := t.find(id); {
+	case e == nil || outcome == Forbidden:
+	case e.job.hasLetter:
+		e.job.state = unchecked
+	case givesUp:
+		t.GiveUp(id, outcome)
+	case e.job.state != done:
+		t.Acknowledge(id, outcome)
+	}
+}
+
+// Unfinished returns the bounds for the number of records in the log that no worker has finished.
+func (t *Topic) Unfinished() (least, most int) {
+	t.applyRules()
+	for _, e := range t.entries {
+		if e.job.state == open && e.isRequired() {
+			least++
+		}
+		isFinished := e.job.state == done || e.job.state == givenUp
+		if !isFinished && (e.job.hasLetter || e.mayBeStored() && e.presence != removed) {
+			most++
+		}
+	}
+	return least, most
+}
+
 func (t *Topic) finish(id int) *entry {
 	e := t.find(id)
 	if e != nil && t.limits.WorkQueue {

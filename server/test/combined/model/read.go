@@ -112,6 +112,13 @@ func (t *Topic) ReadPosition(position int64) {
 	t.violations = append(t.violations, t.Position.read("the position", position)...)
 }
 
+// ReadCopiedPosition checks the position of the group in a standby, which says nothing about requests in flight.
+func (t *Topic) ReadCopiedPosition(position int64) {
+	known := t.Position.clone()
+	t.ReadPosition(position)
+	t.Position = known
+}
+
 // ReadRetention checks the setting.
 func (t *Topic) ReadRetention(value string) {
 	if t.retentionFree {

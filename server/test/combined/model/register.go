@@ -10,11 +10,13 @@ type Register[V comparable] struct {
 	possible  []V
 	inFlight  []V // of requests with an unknown outcome, which may also overwrite later values
 	forbidden []V
+	history   []V  // the values of all requests
 	shown     bool // the possible value was read, but never acknowledged
 }
 
 // Set notes a request to set the value.
 func (r *Register[V]) Set(value V, outcome Outcome) {
+	r.history = append(r.history, value)
 	switch outcome {
 	case Acked:
 		r.possible = []V{value}
@@ -52,5 +54,5 @@ func (r *Register[V]) settle() {
 }
 
 func (r *Register[V]) clone() Register[V] {
-	return Register[V]{slices.Clone(r.possible), slices.Clone(r.inFlight), slices.Clone(r.forbidden), r.shown}
+	return Register[V]{slices.Clone(r.possible), slices.Clone(r.inFlight), slices.Clone(r.forbidden), slices.Clone(r.history), r.shown}
 }

@@ -117,6 +117,14 @@ func (t *Topic) find(id int) *entry {
 	return nil
 }
 
+// Has reports whether a record was sent to the topic.
+func (t *Topic) Has(id int) bool { return t.find(id) != nil }
+
+// HasHadRecords reports whether the topic, or an earlier topic of its name, has acknowledged a record.
+func (t *Topic) HasHadRecords() bool {
+	return slices.ContainsFunc(t.entries, func(e *entry) bool { return e.Outcome == Acked })
+}
+
 // End returns the offset after the last one that a client has seen.
 func (t *Topic) End() int64 {
 	var end int64
@@ -229,9 +237,7 @@ func (t *Topic) Restore(backup *Topic, cause string) {
 			e.restored = true
 			e.reported = before.reported
 		case e.imported:
-			*e = entry{Write: e.Write, index: i, overtakes: math.MaxInt, imported: true, reported: e.reported}
-			e.Outcome = Queued
-			e.Offset = NoOffset
+			e.importAgain()
 		}
 		if before.job.hasLetter {
 			e.job = job{state: unchecked, hasLetter: true} // the dead letters are not restored
@@ -239,4 +245,11 @@ func (t *Topic) Restore(backup *Topic, cause string) {
 		e.addCauses(cause)
 	}
 	t.applyRules()
+}
+
+// importAgain notes that a bridge must store a lost record once more.
+func (e *entry) importAgain() {
+	*e = entry{Write: e.Write, index: e.index, overtakes: math.MaxInt, imported: true, reported: e.reported}
+	e.Outcome = Queued
+	e.Offset = NoOffset
 }
