@@ -66,7 +66,10 @@ func writeMarker(ctx context.Context, t *broker.Topic, id partition.ID, m txn.Ma
 	if err != nil {
 		return err
 	}
-	if p.Tiering().IsAttached() && p.Refresh(ctx) == nil { // it accepts no marker, and needs none without an open transaction
+	set := &t.Current().Set
+	isCopy := set.Mirror != "" && !set.IsFenced // a former primary repeats its last markers after a restart
+	refusesMarkers := isCopy || p.Tiering().IsAttached()
+	if refusesMarkers && p.Refresh(ctx) == nil { // it needs no marker without an open transaction
 		if _, delayed := p.Transactions().Delayed(); delayed == 0 {
 			return nil
 		}

@@ -79,3 +79,14 @@ func TestRepeatedForcedPromotionNamesTheLossAgain(t *testing.T) {
 		p.run("trunkline mirror promote primary --force", "topic t: ", "records from the offsets [3] on may be missing")
 	}
 }
+
+func TestRestartedFormerPrimaryEndsItsLastTransactionAgain(t *testing.T) {
+	p := start(t)
+	p.atPrimary("trunkline pub t 1")
+	kafkaconn.NewTransactor(t, p.primary.Kafka, "job").Write("t", "2").Commit()
+	p.link()
+	p.run("trunkline mirror switchover primary; trunkline topic rm t --yes")
+	p.primary.Kill()
+	p.primary.Restart()
+	scenario.AwaitAnswer(t, p.primary, "TXN LIST", `"transactions":[]`)
+}
