@@ -3,6 +3,8 @@ package standby
 import (
 	"io"
 	"net/http"
+	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -196,5 +198,24 @@ func TestChangeOfAKeptBucketSaysThatItIsReadOnly(t *testing.T) {
 	defer response.Body.Close()
 	if body, _ := io.ReadAll(response.Body); !strings.Contains(string(body), "keeps a read-only copy") {
 		t.Errorf("got %s", body)
+	}
+}
+
+func TestImportIsNotAskedToRefillADeletedTopic(t *testing.T) {
+	p := start(t)
+	for _, topic := range []string{"deleted", "live"} {
+		p.atPrimary("trunkline pub " + topic + " 1")
+		var state struct {
+			TopicID string `json:"topic_id"`
+		}
+		scenario.Must(t, json.Unmarshal([]byte(scenario.Query(p.primary, "BRIDGE STATE "+topic+" flow")), &state))
+		scenario.Query(p.primary, fmt.Sprintf(`BRIDGE STORE %s {"name":"flow","import":{"producer":0},"topic_id":%q}`, topic, state.TopicID))
+	}
+	p.link()
+	p.awaitSameRecords("deleted")
+	p.atPrimary("trunkline topic rm deleted --yes")
+	p.run("trunkline mirror switchover primary")
+	if got := scenario.Query(p.standby, "BRIDGE RESTORED flow"); !strings.Contains(got, `"topics":["live"]`) {
+		t.Errorf("the import is to refill %s, want only the topic live", got)
 	}
 }
