@@ -105,10 +105,9 @@ func compare(c *call) error {
 		c.collect(c.topic)
 		ids[i] = model.IDs(records)
 	}
-	// Each replica compacts by itself, so an index from the time of an earlier leader can lack replaced records that the
-	// present one still has. Read has checked that no other record is missing.
-	mayLackReplaced := c.topic.kind.limits.Compacted && c.brokers > 1 && strings.HasPrefix(c.action.name, "JetStream")
-	if mayLackReplaced && !slices.ContainsFunc(ids[1], func(id int) bool { return !slices.Contains(ids[0], id) }) {
+	// Each replica compacts by itself, and JetStream's readers use the replica or the index of the coordinator's broker.
+	// So they can have more or fewer replaced records than the leader. Read has checked the other records.
+	if c.topic.kind.limits.Compacted && c.brokers > 1 && strings.HasPrefix(c.action.name, "JetStream") {
 		return errNothingToDo
 	}
 	if slices.Equal(ids[0], ids[2]) && !slices.Equal(ids[0], ids[1]) {

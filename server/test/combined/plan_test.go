@@ -174,12 +174,16 @@ func drawPlan(random *rand.Rand, hasStandby bool) plan {
 	p.hasStandby = hasStandby
 	p.bridges = p.oneIn(3)
 	p.brokers = pick(p, []int{1, 1, 3, 3, 3, 3, 3, 3, 3, 4})
+	isDense := *aimsAtPairs && !p.oneIn(4) // a cheap scenario with more rows, so that a long run tries many combinations
+	if isDense {
+		p.brokers = 1
+	}
 	for i := range pick(p, []int{1, 1, 2, 2, 3}) {
 		p.topics = append(p.topics, newTopic(pick(p, kinds), i+1))
 	}
 	p.users = some(p, users, 1, 3)
 	p.variant = p.Uint64()
-	if p.oneIn(2) {
+	if p.oneIn(2) && !isDense {
 		p.roles = some(p, filter(roles, func(r *role) bool { return r.publishes }), 1, 2)
 		p.roles = append(p.roles, some(p, filter(roles, func(r *role) bool { return !r.publishes }), 2, 4)...)
 	}
@@ -188,6 +192,10 @@ func drawPlan(random *rand.Rand, hasStandby bool) plan {
 	p.enable(operations, 4, 12)
 	if hasStandby || p.oneIn(2) { // procedures are costly
 		p.enable(procedures, 4, 5)
+	}
+	if isDense {
+		p.enable(filter(allActionRows(), func(a *action) bool { return a.parts&(withWorkers|withSource) != 0 }), 4, 16)
+		p.enable(filter(procedures, func(a *action) bool { return a.standby || a.procedure == replacing }), 3, 4)
 	}
 	p.hasBucket = slices.ContainsFunc(p.actions, func(a *action) bool { return a.tiers })
 	special := filter(shapes, func(s *shape) bool { return s.fits != nil && p.canWrite(s) })
