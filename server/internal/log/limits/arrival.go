@@ -108,8 +108,15 @@ func mergeArrivals(all []Arrival, now int64) []Arrival {
 
 // RestoreArrivals takes the arrivals of a backup, if there are any and the stream is being restored.
 func (inv *Inventory) RestoreArrivals(all []Arrival) {
-	if len(all) > 0 && inv.note.Rules.Restoring {
-		inv.note.Arrivals = all
+	if len(all) == 0 || !inv.note.Rules.Restoring {
+		return
+	}
+	isFirst := len(inv.note.Arrivals) == 0
+	inv.note.Arrivals = all
+	// A copy already has records if its source gets its first limit late. So far, their ages count from their timestamps.
+	for i := inv.window.head; isFirst && i < inv.window.size; i++ {
+		e := inv.window.at(i)
+		e.written = inv.note.writtenAt(e.offset, e.written)
 	}
 }
 

@@ -50,3 +50,12 @@ func TestMergedArrivalsAreFewAndNeverEarly(t *testing.T) {
 		}
 	}
 }
+
+func TestRestoreArrivalsDatesTheRecordsThatACopyAlreadyHas(t *testing.T) {
+	const timestamp, arrival = 1000, 9_000_000
+	inv := replayed(Note{Rules: Rules{Restoring: true}}, message("a", 1, timestamp))
+	inv.RestoreArrivals([]Arrival{{Since: arrival, Time: arrival}})
+	if got := inv.window.at(inv.window.head).written; got != arrival {
+		t.Errorf("the age of the record counts from %d, want %d", got, arrival)
+	}
+}
