@@ -55,7 +55,7 @@ type Switchover struct {
 	// Kept and PeerKept name the copies of deleted topics, which stay read-only in this cluster and in the other cluster.
 	Kept        []string     `json:"kept,omitempty"`
 	PeerKept    []string     `json:"peer_kept,omitempty"`
-	Differences []Difference `json:"differences,omitempty"` // of the other cluster; a dry run has those that are known so far
+	Differences []Difference `json:"differences,omitempty"` // the other cluster's differences; in a dry run, as far as they are known
 	Warnings    []string     `json:"warnings,omitempty"`
 }
 

@@ -15,7 +15,7 @@ import (
 // group is the group that commits offsets, in the text protocol and in Kafka's.
 func (t *topic) group() string { return "readers-" + t.firstName }
 
-const ackWait = 2 * time.Second // of the workers
+const ackWait = 2 * time.Second // the time for which a worker holds a job
 
 // workers is the group that acknowledges single records.
 func (t *topic) workers() string { return t.name + ":workers" }

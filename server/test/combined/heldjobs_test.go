@@ -41,7 +41,7 @@ func (w *world) isIntact(l lease) bool { return l.isQuiet && l.upsets == w.upset
 type sharedJobs struct {
 	lease
 	session *shareSession
-	records map[int32][]model.Record // by partition
+	records map[int32][]model.Record // the jobs of each partition
 }
 
 type slowJob struct {

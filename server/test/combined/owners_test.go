@@ -54,7 +54,7 @@ func (w *world) giveWorkToOperator() (names []string) {
 		if t.has(withSource) {
 			w.insist(t, "give the source to the operator", func(c *call) error {
 				c.user = operator
-				changed := t.collectorConfig() // only a change takes the stream from an owner who has the rights
+				changed := t.collectorConfig() // an unchanged configuration would keep the present owner
 				changed["republish"] = object{"src": ">", "dest": republishedPrefix + ">"}
 				return cmp.Or(c.api("STREAM.UPDATE."+t.collectorName(), changed, nil), adoptCollector(c))
 			})

@@ -38,7 +38,7 @@ type world struct {
 	pool        map[poolKey]pooled
 	workload    *workload // nil unless concurrent clients run
 	subscribers *subscribers
-	lastID      int // of a record
+	lastID      int // the id of the newest record
 	operated
 	transactions []*transaction // since the last settle
 	row          string         // the action that runs
