@@ -118,6 +118,8 @@ func (s *State) Progress() Progress {
 // Restored is the result of BRIDGE RESTORED.
 type Restored struct {
 	Topics []string `json:"topics"`
+	// Kept has the kept copies of deleted topics that the import wrote to. It must not complete them.
+	Kept []string `json:"kept,omitempty"`
 	// Digests reports that the server stores Export.Digests.
 	Digests bool `json:"digests,omitempty"`
 	// Inactive says why no bridge may run in this cluster now. It is empty in a primary.

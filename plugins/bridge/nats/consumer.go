@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	natsgo "github.com/nats-io/nats.go"
@@ -53,7 +54,7 @@ func (s *streamSession) open(ctx context.Context, name string, restored []string
 		err = s.dropIfAhead(ctx)
 	}
 	if errors.Is(err, jetstream.ErrConsumerNotFound) {
-		err = s.dropFormerConsumer(ctx, restored)
+		err = s.dropFormerConsumer(ctx, slices.Concat(restored, s.states.kept))
 		if err == nil {
 			s.handle, err = s.create(ctx, name)
 		}

@@ -19,9 +19,10 @@ var errChanged = errors.New("the state of the import or export has changed")
 // states reads and stores what topics keep for one flow. It is immutable.
 type states struct {
 	client  *trunkline.Client
-	name    string // of the flow
-	offered bool   // the server keeps such state; false below level 7
-	digests bool   // see bridging.Restored
+	name    string   // of the flow
+	offered bool     // the server keeps such state; false below level 7
+	digests bool     // see bridging.Restored
+	kept    []string // see bridging.Restored
 }
 
 // openStates also returns the topics that the flow has to complete after a restore.
@@ -34,6 +35,7 @@ func (b *Bridge) openStates(ctx context.Context, c *trunkline.Client, identity .
 	}
 	s.offered = true
 	s.digests = list.Digests
+	s.kept = list.Kept
 	return s, list.Topics, err
 }
 

@@ -100,8 +100,11 @@ func (a bridgeAdmin) restoredTopics(_ context.Context, r request.RestoredTopics)
 	owner := a.flowOwner()
 	for _, t := range a.broker.Topics().All() {
 		f, _ := t.Meta.Bridging.Find(owner, r.Name)
-		needsRefill := f.Import != nil && f.Import.Restored && !t.Set.IsKept // the bridge would create the deleted topic again
-		if needsRefill && a.May(Describe, Topic(t.Meta.Name)) {
+		switch {
+		case f.Import == nil || !f.Import.Restored || !a.May(Describe, Topic(t.Meta.Name)):
+		case t.Set.IsKept:
+			list.Kept = append(list.Kept, t.Meta.Name)
+		default:
 			list.Topics = append(list.Topics, t.Meta.Name)
 		}
 	}

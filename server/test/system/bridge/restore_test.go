@@ -2,6 +2,8 @@ package bridge
 
 import (
 	"errors"
+	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -83,6 +85,35 @@ func TestImportReportsMissingWorkQueueJobsAfterRestore(t *testing.T) {
 	if out := h.cli(t, "doctor --http -"); !strings.Contains(out, "up to 2 of the messages 4 to 5") {
 		t.Errorf("doctor prints\n%s", out)
 	}
+}
+
+func TestImportOfAWorkQueueContinuesAtAStandbyThatHasOnlyKeptCopies(t *testing.T) {
+	t.Parallel()
+	h := prepare(t, "", `import: [{stream: S, subject: "in.*", to: "{1}"}]`)
+	_, err := h.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", Subjects: []string{"in.*"}, Retention: jetstream.WorkQueuePolicy})
+	scenario.Must(t, err)
+	h.publish("in.deleted", 0, 3)
+	c := h.run()
+	h.read(c, "deleted", 3)
+	primary := h.trunkline
+	config, err := os.ReadFile(h.file)
+	scenario.Must(t, err)
+	config = fmt.Appendf(config, "mirrors: [{name: primary, trunkline: %q}]\n", primary.Client)
+	scenario.Must(t, os.WriteFile(h.file, config, 0o600))
+	standby := h.run()
+	awaitCopy := func(what string, has func(trunkline.MirrorTopic) bool) {
+		harness.Eventually(t, "the copy is "+what, func() bool {
+			m, err := standby.MirrorInfo(t.Context(), "primary")
+			return err == nil && slices.ContainsFunc(m.Topics, has)
+		})
+	}
+	awaitCopy("synced", func(copied trunkline.MirrorTopic) bool { return copied.State == "synced" })
+	scenario.Must(t, c.DeleteTopic(t.Context(), "deleted"))
+	awaitCopy("kept", func(copied trunkline.MirrorTopic) bool { return copied.IsKept })
+	primary.Term()
+	h.cli(t, "mirror promote primary --force")
+	h.publish("in.t", 0, 2)
+	h.wantNumbers(standby, "t", 0, 2)
 }
 
 func TestImportCopiesSequencesThatARestoredStreamUsesAgain(t *testing.T) {

@@ -215,7 +215,7 @@ func TestImportIsNotAskedToRefillADeletedTopic(t *testing.T) {
 	p.awaitSameRecords("deleted")
 	p.atPrimary("trunkline topic rm deleted --yes")
 	p.run("trunkline mirror switchover primary")
-	if got := scenario.Query(p.standby, "BRIDGE RESTORED flow"); !strings.Contains(got, `"topics":["live"]`) {
+	if got := scenario.Query(p.standby, "BRIDGE RESTORED flow"); !strings.Contains(got, `"topics":["live"],"kept":["deleted"]`) {
 		t.Errorf("the import is to refill %s, want only the topic live", got)
 	}
 }
