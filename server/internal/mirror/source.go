@@ -95,6 +95,7 @@ type sourceTopic struct {
 	createsEarly bool  // the copy is created although some logs have an error
 	holdsStart   bool  // a copy with records is trimmed only up to copiedLog.released
 	isFinal      bool  // the source has confirmed that it accepts no more records
+	isNotCopied  bool  // this cluster is the primary
 	whyOther     error // replaces errRecreated, unless it is nil
 
 	// These texts replace the usual reason for which a promotion waits, unless they are empty.

@@ -152,7 +152,7 @@ func (t *topic) store(ctx context.Context, state mirroring.State) error {
 func (t *topic) prepare(ctx context.Context, mirror string) {
 	switch {
 	case t.isPromoted():
-		if t.source.isOther(&t.local) {
+		if t.source.isOther(&t.local) && !t.source.isNotCopied {
 			t.err = errOtherPromoted
 		}
 		return

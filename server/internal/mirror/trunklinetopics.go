@@ -81,6 +81,7 @@ func (s *trunklineSource) isLeftOut(t *viewedTopic) bool {
 func (s *trunklineSource) describeTopic(t *viewedTopic) *sourceTopic {
 	rules := &trunklineTopic{viewedTopic: t, source: s, stream: setting.ParseStream(t.Stream)}
 	d := &sourceTopic{id: s.source.sourceID(t), rules: rules, createsEarly: true, holdsStart: rules.stream.Exact != "", isFinal: s.source.Fence != 0}
+	d.isNotCopied = !s.link.Role.Follows()
 	if t.WasRestored {
 		d.whyOther = errRestored
 	}
