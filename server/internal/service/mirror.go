@@ -252,7 +252,7 @@ func describeCopy(t *broker.Topic, d answer.MirrorTopic, failure string) answer.
 	}
 	d.Notes = slices.Clone(d.Notes)
 	if state.Forced {
-		d.Notes = append(d.Notes, forcedNote(state.Ends))
+		d.Notes = append(d.Notes, forcedNote(state))
 	}
 	if state.SlowFirstCopy {
 		d.Notes = append(d.Notes, "the first copy took longer than delete.retention.ms, so it may keep keys that were deleted meanwhile")

@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 	"github.com/trunkline-mq/trunkline/server/internal/service/sourcing"
 )
 
@@ -124,7 +125,7 @@ func (a mirrorAdmin) keptWarnings(r request.Promote) []string {
 	if names == nil {
 		return nil
 	}
-	return []string{"these copies stay read-only and inactive unless you name them, because their topics were deleted: " + strings.Join(names, ", ")}
+	return []string{"these copies stay read-only and inactive unless you name them, because the source does not have their topics: " + strings.Join(names, ", ")}
 }
 
 // copyOf returns the local topic that a mirror has created, or nil.
@@ -210,8 +211,7 @@ func (a mirrorAdmin) promoteAll(ctx context.Context, m *answer.Mirror, force boo
 			"no current check of the source is available, so it is unknown which groups, consumers and settings are not copied")
 	}
 	if force && promoted > 0 {
-		result.Warnings = slices.Insert(result.Warnings, 0,
-			"recent committed offsets, deletions and topics may be missing too, and a transaction may be copied only in part")
+		result.Warnings = slices.Insert(result.Warnings, 0, otherLosses)
 	}
 	slices.Sort(result.Promoted)
 }
@@ -263,6 +263,9 @@ func (a mirrorAdmin) describeAge(ctx context.Context, t *broker.Topic) string {
 	return "; its last record is from " + time.UnixMilli(newest).UTC().Format(time.RFC3339)
 }
 
+// otherLosses has what a forced promotion may lose apart from records.
+const otherLosses = "recent committed offsets, deletions, settings and topics may be missing too, and a transaction may be copied only in part"
+
 // endsShownMax is the number of partitions whose ends a warning lists.
 const endsShownMax = 16
 
@@ -273,24 +276,34 @@ func missingFrom(ends []record.Offset) string {
 	return fmt.Sprintf("records from the offsets %v on may be missing (by partition, from 0)", ends)
 }
 
-func forcedNote(ends []record.Offset) string {
-	return "its promotion was forced, so " + missingFrom(ends)
+// mayHaveDiverged completes missingFrom for a stopped copy, whose source may have other records at the same offsets.
+const mayHaveDiverged = "; its mirror had stopped, so the source may have further missing records at earlier offsets"
+
+func forcedNote(state *mirroring.State) string {
+	text := "its promotion was forced, so " + missingFrom(state.Ends)
+	if state.Stopped != "" {
+		text += mayHaveDiverged
+	}
+	return text
 }
 
 // forcedWarnings repeats the losses of an earlier forced promotion, whose response may not have reached the operator.
 func (a mirrorAdmin) forcedWarnings(mirror string) (all []string) {
 	for _, t := range a.visibleTopics() {
 		if state := &t.Meta.Mirror; state.Mirror == mirror && state.Forced && !state.IsReadOnly() {
-			all = append(all, aboutTopic(t.Meta.Name, forcedNote(state.Ends))...)
+			all = append(all, aboutTopic(t.Meta.Name, forcedNote(state))...)
 		}
 	}
-	return all
+	if len(all) == 0 {
+		return nil
+	}
+	return slices.Insert(all, 0, otherLosses)
 }
 
 func mayBeMissing(m *answer.Mirror, t *answer.MirrorTopic, ends []record.Offset) string {
 	text := missingFrom(ends)
 	if t.State == answer.MirrorStopped {
-		return text + "; its mirror had stopped: " + t.Error
+		return text + mayHaveDiverged + ": " + t.Error
 	}
 	if t.State == answer.MirrorCopying || t.Error != "" {
 		text += "; it was incomplete: " + cmp.Or(t.Error, t.Pending)

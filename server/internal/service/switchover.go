@@ -247,6 +247,9 @@ func (a mirrorAdmin) claimPrimary(ctx context.Context, r request.Promote, l swit
 	}
 	isSuperseded := r.Force && len(r.Topics) == 0 && !peer.Role.Follows() && peer.Role != "" && peer.Term >= l.Term
 	if l.Role == switchover.Primary && !isSuperseded {
+		if isRepeated := slices.Contains(result.Warnings, otherLosses); isRepeated && !peer.Role.Follows() {
+			result.Warnings = slices.Insert(result.Warnings, 0, returningPrimary+r.Name)
+		}
 		return nil
 	}
 	result.Warnings = slices.Insert(result.Warnings, 0, returningPrimary+r.Name)

@@ -76,7 +76,8 @@ func TestRepeatedForcedPromotionNamesTheLossAgain(t *testing.T) {
 	p.link()
 	p.awaitSameRecords("t")
 	for range 2 {
-		p.run("trunkline mirror promote primary --force", "topic t: ", "records from the offsets [3] on may be missing")
+		p.run("trunkline mirror promote primary --force", "topic t: ", "records from the offsets [3] on may be missing",
+			"recent committed offsets", "the former primary accepts writes")
 	}
 }
 
@@ -89,4 +90,19 @@ func TestRestartedFormerPrimaryEndsItsLastTransactionAgain(t *testing.T) {
 	p.primary.Kill()
 	p.primary.Restart()
 	scenario.AwaitAnswer(t, p.primary, "TXN LIST", `"transactions":[]`)
+}
+
+func TestNewPrimaryDoesNotAdviseDeletingATopicThatTheFormerPrimaryHasReplaced(t *testing.T) {
+	p := start(t)
+	p.atPrimary("trunkline pub t 1")
+	p.link()
+	p.run("trunkline mirror promote primary --force")
+	p.atPrimary("trunkline topic rm t --yes; trunkline pub t 2")
+	out, _ := p.try("trunkline mirror switchover primary; true") // it lists the differences
+	if !strings.Contains(out, "does not continue") {
+		t.Fatalf("the switchover prints:\n%s", out)
+	}
+	if out := p.run("trunkline mirror info primary --json"); strings.Contains(out, "refused") {
+		t.Errorf("the primary reports %s", out)
+	}
 }

@@ -50,6 +50,7 @@ func TestSourceFromASnapshotStopsItsCopies(t *testing.T) {
 	p.await("truncated to offset 1")
 	p.await("another record at offset 1")
 	p.run("trunkline mirror promote old --force; trunkline pub regrown x", "its mirror had stopped", "regrown/0@2")
+	p.run("trunkline mirror info old", "further missing records at earlier offsets")
 }
 
 func TestRecordsThatTheSourceDeletesFirstCountAsLost(t *testing.T) {
