@@ -19,6 +19,10 @@ func (w *world) settle() {
 		pause(time.Second) // for the requests that have waited for the cluster
 		w.insist(w.topics[0], "wait for the cluster", checkCluster)
 	}
+	if w.isStandby {
+		w.doubtful = false
+		return
+	}
 	w.endTransactions()
 	w.subscribe(w)
 	w.doubtful = false

@@ -81,6 +81,9 @@ func checkChain(c *call) error {
 		return nil
 	}
 	isComplete := !slices.ContainsFunc(want, func(id int) bool { return !slices.Contains(got, id) })
+	if !isComplete && options.messagesMax == 0 {
+		c.misreportf(t, "the second stream has the records %v instead of %v, and its source reports %+v", got, want, source)
+	}
 	if !isComplete || source.Rewinds == 0 && !slices.Equal(got, want) {
 		return fmt.Errorf("the stream has the records %v instead of %v, and its source reports %+v", got, want, source)
 	}

@@ -54,6 +54,9 @@ func TestFeaturesKeepPromisesTogether(t *testing.T) {
 	}
 	r := &run{began: time.Now(), firstSeed: seed, counts: map[string]int{}, classes: map[string][]uint64{}}
 	for ; r.continues(); seed++ {
+		if r.skips(seed) {
+			continue
+		}
 		r.add(t, seed, runScenario(t, seed))
 		if r.scenarios == *runCount && len(r.missingRows()) > 0 {
 			fmt.Printf("the run continues until these rows have taken effect: %q\n", r.missingRows())
@@ -64,7 +67,7 @@ func TestFeaturesKeepPromisesTogether(t *testing.T) {
 	if missing := r.missingRows(); isLong() && len(missing) > 0 && !t.Failed() {
 		t.Errorf("these rows never took effect: %q", missing)
 	}
-	if missing := r.missingPairs(); *runTime >= pairsTime && *aimsAtPairs && len(missing) > 0 {
+	if missing := r.missingPairs(); needsAllPairs() && len(missing) > 0 {
 		t.Errorf("these pairs neither took effect nor were refused: %q", missing)
 	}
 }

@@ -3,6 +3,7 @@ package combined
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"regexp"
 	"slices"
@@ -23,16 +24,12 @@ func failOver(c *call) error {
 	for _, t := range c.topics {
 		synced[t] = t.snapshot()
 	}
-	if c.number%3 > 0 {
-		c.notef("after an outage of the standby")
-		s.loseAllPower()
+	if !c.blunders(interrupts) {
+		c.leaveStandbyBehind()
+	} else if c.beginSwitchover(true) == nil { // otherwise the primary is lost in the middle of the switchover
+		c.auditNewPrimary()
+		return errNothingToDo
 	}
-	c.runEverydaySteps(c.number % 7)
-	c.settle()
-	for _, t := range c.topics {
-		t.eachPartition(func() { c.insist(t, "read the log", (*call).refreshModel) })
-	}
-	c.perform(step{action: writers[0], topic: c.topic, user: admin, shape: ordinary, key: c.key})
 	c.loseAllPower()
 	s.cluster.StartAll()
 	ends := c.promoteByForce()
@@ -49,6 +46,20 @@ func failOver(c *call) error {
 	return nil
 }
 
+// leaveStandbyBehind takes further steps at the primary, usually while the standby is down.
+func (c *call) leaveStandbyBehind() {
+	if c.number%3 > 0 {
+		c.notef("after an outage of the standby")
+		c.standby.loseAllPower()
+	}
+	c.runEverydaySteps(c.number % 7)
+	c.settle()
+	for _, t := range c.topics {
+		t.eachPartition(func() { c.insist(t, "read the log", (*call).refreshModel) })
+	}
+	c.perform(step{action: writers[0], topic: c.topic, user: admin, shape: ordinary, key: c.key})
+}
+
 func (w *world) loseAllPower() {
 	testcluster.PowerLoss(w.cluster.Brokers...)
 	w.allowLossOfMemory(&strike{fault: &fault{kills: true}})
@@ -58,7 +69,7 @@ func (w *world) loseAllPower() {
 
 // runEverydaySteps repeats some of the scenario's requests about records, without their faults.
 func (c *call) runEverydaySteps(count int) {
-	others := []string{"worker", "failing worker", "text group", "Kafka group", "trim", "purge", "delete a message"}
+	others := []string{"worker", "failing worker", "share group", "text group", "Kafka group", "trim", "purge", "delete a message"}
 	steps := filter(c.steps, func(s step) bool { return s.action.writer != nil || slices.Contains(others, s.action.name) })
 	for i := range min(count, len(steps)) {
 		s := steps[(c.number+i)%len(steps)]
@@ -148,9 +159,11 @@ func (c *call) bringFormerPrimaryBack(lost map[*topic][][]int64) {
 	}
 	for t, partitions := range lost {
 		for partition, offsets := range partitions {
-			isListed := func(offset int64) bool { return listsOffset(result.Differences, t.name, partition, offset) }
-			mayVanish := t.kind.volatile || t.kind.limits != model.Limits{} // the former primary has run since
-			if unlisted := filter(offsets, func(offset int64) bool { return !isListed(offset) }); len(unlisted) > 0 && !mayVanish {
+			unlisted := filter(offsets, func(offset int64) bool { return !listsOffset(result.Differences, t.name, partition, offset) })
+			if t.kind.volatile || t.kind.limits != (model.Limits{}) { // the former primary has run since
+				unlisted = s.storedAmong(t, partition, unlisted)
+			}
+			if len(unlisted) > 0 {
 				c.misreportf(t, "only the former primary has the offsets %v of partition %d, but it lists %+v", unlisted, partition, result.Differences)
 			}
 		}
@@ -158,6 +171,18 @@ func (c *call) bringFormerPrimaryBack(lost map[*topic][][]int64) {
 	s.isReturning = false
 	c.configure()
 	c.audit(nil)
+}
+
+// storedAmong returns those of some offsets at which the cluster has a record.
+func (w *world) storedAmong(t *topic, partition int, offsets []int64) []int64 {
+	var records []model.Record
+	w.insist(t, "read the former primary", func(c *call) (err error) {
+		records, err = c.get(fmt.Sprint(t.name, "/", partition))
+		return err
+	})
+	return filter(offsets, func(offset int64) bool {
+		return slices.ContainsFunc(records, func(r model.Record) bool { return r.Offset == offset })
+	})
 }
 
 func listsOffset(differences []trunkline.Difference, topic string, partition int, offset int64) bool {

@@ -185,9 +185,9 @@ func (d *damage) disturbances() (rows []string) {
 func (d *damage) isCalm() bool { return d.fuse == nil && len(d.disturbances()) == 0 }
 
 // arm prepares the fault of a step. It strikes at its moment, and at the latest in awaitFault.
-func (w *world) arm(at step) {
-	s := at.strike
-	victim := w.cluster.Brokers[w.targetIndex(at)%w.brokers]
+func (w *world) arm(at step) { w.armAt(at.strike, w.cluster.Brokers[w.targetIndex(at)%w.brokers]) }
+
+func (w *world) armAt(s *strike, victim *broker) {
 	isActive := slices.ContainsFunc(w.active, func(i injury) bool { return i.fault == s.fault })
 	lacksTarget := s.fault.bridges && w.nats == nil || s.fault.cluster && w.brokers == 1 // a switchover changes the cluster's size
 	if isActive || w.isDown(victim) || lacksTarget {
@@ -296,6 +296,8 @@ func (w *world) targetIndex(s step) int {
 		lookup.CoordinatorKey = s.key
 	case s.action.parts&withWorkers != 0:
 		lookup.CoordinatorKey = s.topic.workers()
+	case s.action.parts&withShareGroup != 0:
+		lookup.CoordinatorKey = shareGroup
 	}
 	c := w.asAdmin(s.topic)
 	defer c.close()

@@ -49,21 +49,6 @@ type slowJob struct {
 	delivery
 }
 
-// joinShareGroup uses one member id for each user, because an id belongs to its user.
-func (c *call) joinShareGroup(group string) (*kafkaconn.Worker, error) {
-	member := &kafkaconn.Worker{Group: group, ID: c.user.name, Topics: []string{c.topic.name}}
-	coordinator, err := c.findCoordinator(group, 0)
-	if err != nil {
-		return nil, err
-	}
-	response, err := coordinator.ask(member.Heartbeat())
-	if err != nil {
-		return nil, err
-	}
-	member.Follow(response)
-	return member, nil
-}
-
 // workInShareGroup finishes the jobs of an earlier step, or else takes new jobs with Kafka's protocol.
 func workInShareGroup(c *call) error {
 	t := c.topic
@@ -90,49 +75,36 @@ func workInShareGroup(c *call) error {
 // takeSharedJobs fetches all partitions that one broker leads, in one session.
 func (c *call) takeSharedJobs() error {
 	t := c.topic
-	jobs := &sharedJobs{lease: c.newLease(), records: map[int32][]model.Record{}}
-	member, err := c.joinShareGroup(t.workers())
+	lease := c.newLease()
+	session, err := c.openShareSession(t.workers())
 	if err != nil {
 		return err
 	}
-	leader, err := c.findLeader(int(t.id))
-	if err != nil {
-		return err
-	}
-	conn, err := c.connectKafka(leader, 2)
-	if err != nil {
-		return err
-	}
-	jobs.session = &shareSession{Worker: *member, conn: conn}
-	jobs.session.Partition = t.id
-	request := jobs.session.Fetch(10, takeTime)
+	request := session.Fetch(10, takeTime)
 	for id := range t.count {
-		if other, _ := c.findLeader(id); other == leader && int32(id) != t.id {
+		if other, _ := c.findLeader(id); other == session.leader && int32(id) != t.id {
 			request.Topics[0].Partitions = append(request.Topics[0].Partitions, kmsg.ShareFetchRequestTopicPartition{Partition: int32(id)})
 		}
 	}
-	response, err := jobs.session.ask(request)
+	response, err := session.ask(request)
 	if err != nil {
 		return err
 	}
-	for _, fetched := range response.(*kmsg.ShareFetchResponse).Topics {
-		for _, p := range filter(fetched.Partitions, func(p kmsg.ShareFetchResponseTopicPartition) bool { return len(p.Records) > 0 }) {
-			var log batchReader
-			if err := log.add(p.Records); err != nil {
-				return err
-			}
-			jobs.records[p.Partition] = log.records
-			for _, r := range log.records {
-				c.notef("takes %d", r.ID)
-				t.holderOf(r.ID).Deliver(r)
-			}
+	fetched, err := recordsByPartition(response)
+	if err != nil {
+		return err
+	}
+	for _, records := range fetched {
+		for _, r := range records {
+			c.notef("takes %d", r.ID)
+			t.holderOf(r.ID).Deliver(r)
 		}
 	}
-	if len(jobs.records) == 0 {
+	if len(fetched) == 0 {
 		return errNothingToDo
 	}
-	c.conns = filter(c.conns, func(other net.Conn) bool { return other != conn.Conn.Conn })
-	t.held.shared = jobs
+	c.conns = filter(c.conns, func(other net.Conn) bool { return other != session.conn.Conn.Conn })
+	t.held.shared = &sharedJobs{lease, session, fetched}
 	return nil
 }
 

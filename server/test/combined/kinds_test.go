@@ -39,6 +39,7 @@ var kinds = []*kind{
 	{name: "tiered stream", stream: object{}, subjects: true, tiered: true},
 	{name: "stream", stream: object{}, subjects: true},
 	{name: "stream with limits", stream: object{"max_msgs": 6}, subjects: true, limits: model.Limits{Messages: 6}},
+	{name: "partitioned stream with limits", stream: object{"max_msgs": 8}, subjects: true, wide: true, limits: model.Limits{Messages: 4}},
 	{name: "stream with schedules", stream: object{"allow_msg_schedules": true}, subjects: true},
 	{name: "work queue", stream: object{"retention": "workqueue"}, subjects: true, limits: model.Limits{WorkQueue: true}},
 	{
@@ -87,6 +88,7 @@ type parts int
 
 const (
 	withWorkers parts = 1 << iota
+	withShareGroup
 	withImport
 	withExport
 	withSecondExport

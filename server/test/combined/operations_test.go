@@ -51,6 +51,7 @@ func alter(c *call) (err error) {
 		err = c.command("TOPIC ALTER %s retention.time=%dd", t.name, days)
 	}
 	c.notef("%dd", days)
+	c.doubtful = c.doubtful || !c.isCalm() // a broker without the metadata store gets the setting later
 	t.logs[0].Retention.Set(fmt.Sprint(days, "d"), c.outcome(err))
 	return err
 }

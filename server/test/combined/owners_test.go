@@ -2,7 +2,9 @@ package combined
 
 import (
 	"cmp"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/server/test/combined/model"
@@ -45,7 +47,37 @@ func removeOwner(c *call) error {
 	}
 	c.doubtful = true // until all brokers have the new user
 	c.settle()
+	if len(owned) == 0 {
+		return errNothingToDo
+	}
+	c.checkWorkHasStopped(owned)
 	return nil
+}
+
+// checkWorkHasStopped checks that doctor names the work of the removed user, and that the new user does not inherit it.
+func (c *call) checkWorkHasStopped(owned []string) {
+	c.insist(c.topic, "look for work without an owner", func(c *call) error {
+		faults, err := c.diagnose()
+		for _, name := range owned {
+			isNamed := func(f answer.Finding) bool { return f.Check == "owners" && strings.Contains(f.What, " "+name+" ") }
+			if err == nil && !slices.ContainsFunc(faults, isNamed) {
+				c.misreportf(c.topic, "%s has no owner, but doctor finds %+v", name, faults)
+			}
+		}
+		return err
+	})
+	for _, t := range c.origins() {
+		c.perform(step{action: writers[0], topic: t, user: admin, shape: ordinary, key: c.key})
+		c.row = c.action.name
+		pause(time.Second)
+		c.insist(t, "read the stream with a source", func(c *call) error {
+			stored, err := c.get(t.collectorName())
+			if slices.Contains(model.IDs(stored), c.lastID) {
+				c.report(t, model.Violation{Symptom: model.Unauthorised, Detail: "the source of a removed user has copied a record"})
+			}
+			return err
+		})
+	}
 }
 
 // giveWorkToOperator returns the names of the streams and groups that the operator then owns.

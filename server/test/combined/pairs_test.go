@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/server/test/combined/model"
 	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
@@ -67,16 +68,16 @@ var features = []feature{
 	{name: "Tiered storage", isUsed: ofKind(isTiered)},
 	{name: "Compaction", isUsed: ofKind(func(k *kind) bool { return k.limits.Compacted }), refusals: untiered("compact")},
 	{
-		name: "Stream limits", isUsed: ofKind(func(k *kind) bool { return k.limits.Messages > 0 }),
+		name: "Stream with `max_msgs`", isUsed: ofKind(func(k *kind) bool { return k.limits.Messages > 0 }),
 		refusals: untiered(exactStream, addingPartitions, "max_msgs"),
 	},
 	{name: "Key-value store", isUsed: ofKind(isBucket), refusals: untiered("key-value store", addingPartitions, "max_msgs_per_subject|rollup")},
 	{name: "Work queue", isUsed: ofKind(func(k *kind) bool { return k.limits.WorkQueue }), refusals: untiered("work ?queue")},
 	{name: "Scheduled messages", isUsed: ofKind(hasSchedules), refusals: untiered("schedule", addingPartitions, "schedule")},
 	{name: "Atomic batches", isUsed: usedBy("atomic batch")},
-	{name: "Share consumers", isUsed: usedBy("share worker")},
+	{name: "Share consumers", isUsed: usedBy("share worker", "share group")},
 	{name: "Dead letters", isUsed: usedBy("failing worker")},
-	{name: "Sources", isUsed: func(_ *world, t *topic) bool { return t.has(withSource) }},
+	{name: "Origin of a source", isUsed: func(_ *world, t *topic) bool { return t.has(withSource) }},
 	{name: "Bridges", isUsed: usedBy("import", "export")},
 }
 
@@ -92,9 +93,28 @@ func (s *step) reaches(t *topic) bool {
 	return column != "" && (t == s.topic || isGlobal)
 }
 
-// drawPair draws plans until a procedure follows the use of a feature. The pairs are numbered row by row.
-func drawPair(random *rand.Rand, pair int) plan {
-	f, column := features[pair/len(columns)], columns[pair%len(columns)]
+// aimsAtPair reports whether a seed's plan is drawn for a pair.
+func aimsAtPair(seed uint64) bool { return *aimsAtPairs && seed%2 == 1 }
+
+// pairOf returns the pair at which a seed aims. The seeds take turns, row by row.
+func pairOf(seed uint64) (feature, string) {
+	pair := int(seed / 2 % uint64(len(features)*len(columns)))
+	return features[pair/len(columns)], columns[pair%len(columns)]
+}
+
+// skips reports whether the run leaves a seed out, because it spends the last quarter of its time on the missing pairs.
+func (r *run) skips(seed uint64) bool {
+	if !needsAllPairs() || time.Since(r.began) < *runTime*3/4 {
+		return false
+	}
+	missing := r.missingPairs()
+	return len(missing) > 0 && (!aimsAtPair(seed) || !slices.Contains(missing, pairName(pairOf(seed))))
+}
+
+func needsAllPairs() bool { return *runTime >= pairsTime && *aimsAtPairs }
+
+// drawPair draws plans until a procedure follows the use of a feature.
+func drawPair(random *rand.Rand, f feature, column string) plan {
 	for range 100_000 {
 		p := drawPlan(random, true)
 		isPlanned := false
@@ -113,18 +133,19 @@ func drawPair(random *rand.Rand, pair int) plan {
 	panic("no plan has the pair " + pairName(f, column))
 }
 
-// countPairs counts the features of the topics with records on which the step's procedure has taken effect.
-func (c *call) countPairs() {
+// duePairs returns the pairs that take effect if the step succeeds: its procedure, and the features of topics with records.
+func (c *call) duePairs() (pairs []string) {
 	for _, t := range c.topics {
-		if !c.reaches(t) || !slices.ContainsFunc(t.logs[:], (*model.Topic).HasHadRecords) {
+		if !c.reaches(t) || !slices.ContainsFunc(t.logs[:], func(log *model.Topic) bool { return log.End() > 0 }) {
 			continue
 		}
 		for _, f := range features {
 			if f.isUsed(c.world, t) {
-				c.count(pairName(f, c.action.procedure))
+				pairs = append(pairs, pairName(f, c.action.procedure))
 			}
 		}
 	}
+	return pairs
 }
 
 // countRefusal reports whether an error is one with which a feature of the step's topic refuses the step's procedure.
@@ -141,7 +162,8 @@ func (c *call) countRefusal(err error) bool {
 			return true
 		}
 	}
-	return c.topic.mayBeExact && regexp.MustCompile(exactStream).MatchString(refusal.text)
+	needsTiering := column == changingTiering || column == takingOver
+	return needsTiering && c.topic.mayBeExact && regexp.MustCompile(exactStream).MatchString(refusal.text)
 }
 
 const refusedSuffix = " refused"

@@ -106,6 +106,7 @@ func (t *topic) delete(cause string) {
 	t.use(0)
 	t.repeatable = nil
 	t.held.drop()
+	clear(t.usedRows)
 }
 
 // snapshot is the model of a topic at an earlier time.

@@ -75,6 +75,7 @@ type plan struct {
 	variant uint64   // for the choices that belong to no step
 
 	hasStandby bool
+	isStandby  bool // it describes the standby, which takes no steps
 	hasBucket  bool // a procedure needs an object store
 }
 
@@ -116,8 +117,9 @@ func newPlan(seed uint64) plan {
 	rows := wantedRows()
 	row := rows[seed%uint64(len(rows))]
 	random := rand.New(rand.NewPCG(seed, 0))
-	if *aimsAtPairs && seed%2 == 1 {
-		return drawPair(random, int(seed/2%uint64(len(features)*len(columns))))
+	if aimsAtPair(seed) {
+		f, column := pairOf(seed)
+		return drawPair(random, f, column)
 	}
 	if *aimsAtPairs {
 		row = rows[seed/2%uint64(len(rows))]
@@ -194,7 +196,7 @@ func drawPlan(random *rand.Rand, hasStandby bool) plan {
 		p.enable(procedures, 4, 5)
 	}
 	if isDense {
-		p.enable(filter(allActionRows(), func(a *action) bool { return a.parts&(withWorkers|withSource) != 0 }), 4, 16)
+		p.enable(filter(allActionRows(), func(a *action) bool { return a.parts&(withWorkers|withShareGroup|withSource) != 0 }), 4, 16)
 		p.enable(filter(procedures, func(a *action) bool { return a.standby || a.procedure == replacing }), 3, 4)
 	}
 	p.hasBucket = slices.ContainsFunc(p.actions, func(a *action) bool { return a.tiers })

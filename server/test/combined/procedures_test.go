@@ -96,6 +96,7 @@ func recreating(remove func(*call) error) func(*call) error {
 }
 
 func (c *call) createSuccessor() {
+	c.topic.mayBeExact = c.topic.mayBeExact && c.topic.backup != nil
 	c.insist(c.topic, "create the topic", createTopic)
 	c.settle()
 	c.insist(c.topic, "create the topic", createTopic) // a broker without the metadata store may have found the deleted one
@@ -132,6 +133,7 @@ func (c *call) replaceTopic(remove func(*call) error, create func()) {
 	if t.has(withBridges) {
 		c.stopBridges(t) // an import would create the topic
 	}
+	c.strikeAgain()
 	if err := remove(c); err != nil {
 		c.doubtful = true
 		c.settle()

@@ -30,6 +30,7 @@ var readers = []*action{
 	{name: "failing worker", run: giveUp, parts: withWorkers, needs: mayConsume, survives: oneBroker},
 	{name: "share worker", run: workInShareGroup, parts: withWorkers, needs: mayConsume, companion: "worker"},
 	{name: "slow worker", run: workSlowly, parts: withWorkers, needs: mayConsume, companion: "share worker"},
+	{name: "share group", run: acceptSome, finish: finishShareGroup, fits: allowsGroups, parts: withShareGroup},
 	{name: "second queue", run: declareSecondQueue, fits: allowsGroups},
 	{name: "pending counts", run: checkPendingCounts, parts: withWorkers, companion: "worker"},
 	{name: "doctor", run: checkDiagnosis, global: true},
@@ -87,6 +88,13 @@ func (c *call) logStart() (int64, error) {
 		return 0, &answerError{code: only.Error, text: "the start of the log is unknown", definite: true}
 	}
 	return only.Start, nil
+}
+
+// logEnd returns the next offset of the partition in use.
+func (w *world) logEnd(t *topic) int64 {
+	var offsets struct{ Partitions [1]struct{ Offset int64 } }
+	w.insist(t, "read the end of the log", func(c *call) error { return c.query("OFFSETS "+t.log()+"@latest", &offsets) })
+	return offsets.Partitions[0].Offset
 }
 
 func fetchEarliest(c *call) ([]model.Record, error) { return c.fetch("earliest") }

@@ -53,12 +53,26 @@ func electUnclean(c *call) error {
 				pause(time.Second << (c.number / 6 % 4))
 				stale.Resume()
 			})
+		} else if c.strike != nil {
+			c.electDuringFault(stale)
 		}
 		c.electSurvivor(stale)
 		starting.Wait()
 		c.cluster.StartAll()
 	})
 	return nil
+}
+
+// electDuringFault aims the step's fault at the broker that gets the request. The audit finds what that election has lost.
+func (c *call) electDuringFault(survivor *broker) {
+	c.close()
+	c.armAt(c.strike, c.broker())
+	err := c.command("CLUSTER ELECT %s unclean=true", c.topic.log())
+	c.awaitFault()
+	c.logf(c.topic, "election", "during the fault: %.100v", err)
+	c.repair()
+	survivor.Start()
+	c.broker().Start()
 }
 
 // electSurvivor checks that an election does not announce the loss of records that a running broker has.
@@ -109,6 +123,9 @@ func recoverMetadata(c *call) error {
 	for _, b := range survivors {
 		b.SetFlags(flags...)
 	}
+	if c.blunders(interrupts) || c.strike != nil {
+		c.interruptStart(survivors)
+	}
 	c.cluster.StartTogether(survivors...)
 	if c.blunders(repeats) { // the flags stay for a restart
 		c.shutDown(survivors[c.entry%len(survivors)], false)
@@ -129,6 +146,25 @@ func recoverMetadata(c *call) error {
 	}
 	c.audit(nil)
 	return nil
+}
+
+// interruptStart starts brokers, and cuts their power at a write of one of them, or after some time.
+func (c *call) interruptStart(brokers []*broker) {
+	frozen, thaw := sim.FreezeAt(c.cluster, brokers[c.entry%len(brokers)], 1+c.number/4%64)
+	defer thaw()
+	var starts sync.WaitGroup
+	for _, b := range brokers {
+		starts.Go(func() { _ = b.TryStart() }) // the next start must succeed
+	}
+	select {
+	case <-frozen:
+		c.notef("interrupted at a write")
+	case <-time.After(time.Millisecond << (c.number / 256 % 12)):
+		c.notef("interrupted")
+	}
+	pause(time.Microsecond) // a broker may be becoming ready at this moment
+	testcluster.PowerLoss(brokers...)
+	starts.Wait()
 }
 
 func (w *world) emptyMetadataStore() {

@@ -51,7 +51,9 @@ func checkPendingCounts(c *call) error {
 	}
 	pending := consumer.Waiting + consumer.InFlight
 	countsOffsets := t.mayTransact || t.kind.limits.Compacted || t.kind.volatile || hasSchedules(t.kind)
-	if pending < least || group.Lag < int64(least) && group.UnknownPartitions == 0 || pending > most && !countsOffsets {
+	isTooLow := pending < least || group.Lag < int64(least) && group.UnknownPartitions == 0
+	isTooHigh := max(pending, int(group.Lag)) > most && !countsOffsets
+	if isTooLow || isTooHigh {
 		c.misreportf(t, "%d to %d jobs are unfinished, but the consumer has %+v, and the group %+v", least, most, consumer, group)
 	}
 	c.notef("%d of %d to %d", pending, least, most)
@@ -110,12 +112,21 @@ func checkDiagnosis(c *call) error {
 		pause(2 * c.cluster.Options.Session)
 	}
 	c.entry = c.asAdmin(c.topic).entry
-	faults, err := c.diagnose()
-	if err == nil && isDown && len(faults) == 0 {
-		c.misreportf(c.topic, "doctor finds nothing, although a broker is down")
+	if isDown {
+		c.checkDoctorFinds("broker", "a broker is down")
 	}
+	faults, err := c.diagnose()
 	c.notef("%d faults", len(faults))
 	return err
+}
+
+// checkDoctorFinds checks that a warning or a failure has a word, unless doctor cannot connect.
+func (c *call) checkDoctorFinds(word, cause string) {
+	faults, err := c.diagnose()
+	hasWord := func(f answer.Finding) bool { return strings.Contains(f.Check+f.What, word) }
+	if err == nil && !slices.ContainsFunc(faults, hasWord) {
+		c.misreportf(c.topic, "%s, but doctor finds %+v", cause, faults)
+	}
 }
 
 // keepAdvice matches the command with which doctor offers to keep the copy of a deleted topic.

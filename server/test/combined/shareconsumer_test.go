@@ -24,6 +24,7 @@ type shareConsumer struct {
 type shareSession struct {
 	kafkaconn.Worker
 	conn     *kafkaConn
+	leader   *broker // of conn; nil for a concurrent client
 	hasEnded bool
 }
 

@@ -45,7 +45,7 @@ func (w *world) connectStandby() {
 	}
 	if w.standby == nil {
 		brokers := []int{1, 1, 3}[w.variant>>8%3]
-		s := newWorld(w.t, plan{brokers: brokers, topics: w.topics}, w.journal)
+		s := newWorld(w.t, plan{brokers: brokers, topics: w.topics, isStandby: true}, w.journal)
 		s.row = "standby"
 		if w.hasTiers() {
 			s.objects = membucket.New()
@@ -134,13 +134,19 @@ func (s *standby) repairsFor(m *answer.Mirror) (commands []string) {
 		mayStay := t.IsKept || slices.Contains(m.Standby.Kept, t.Name) && s.causes[allTopics] == 0
 		differs := slices.ContainsFunc(m.Standby.Differences, func(d answer.Difference) bool { return d.Topic == t.Name })
 		isWaiting := t.State == answer.MirrorWaiting && s.untiered[t.Name]
+		modelled := slices.IndexFunc(s.topics, func(other *topic) bool { return other.name == t.Name })
 		switch {
 		case t.State == answer.MirrorStopped && (differs || !mayStay):
 			s.needCause(t.Name, t.Error)
 			commands = append(commands, "TOPIC DELETE "+t.Name)
-		case isWaiting && strings.Contains(t.Error, "delete the copy"):
+		case !isWaiting || modelled < 0:
+		case strings.Contains(t.Error, "delete the copy"):
+			if !s.topics[modelled].wasUntiered {
+				s.needCause(t.Name, t.Error)
+			}
 			commands = append(commands, "TOPIC DELETE "+t.Name)
-		case isWaiting && strings.Contains(t.Error, "tier"):
+		case strings.Contains(t.Error, "tier"):
+			s.topics[modelled].wasUntiered = true
 			commands = append(commands, "TOPIC ALTER "+t.Name+" tier=off accept_delete=true")
 		}
 	}
@@ -171,6 +177,9 @@ func (s *standby) tend(c *call) error {
 		return fmt.Errorf("the last check has preceded the last change, and the mirror is %s: %s", m.State, m.Error)
 	}
 	repairs := s.repairsFor(&m)
+	if len(repairs) > 0 {
+		c.checkDoctorFinds("mirror", fmt.Sprintf("the mirror needs %q", repairs))
+	}
 	for _, command := range repairs {
 		s.logf(nil, "standby", "%s", command)
 		if err := c.command("%s", command); err != nil {

@@ -31,11 +31,12 @@ func (w *world) switchOver() {
 	w.exchangeClusters()
 }
 
-// announcedLoss matches the warnings that announce lost or repeated records.
-var announcedLoss = regexp.MustCompile(`may be missing|would be deleted|would stop|would lose|twice|differences`)
-
+// checkNoLossAnnounced accepts no warning, except for the topics that only the former primary had at a forced promotion.
 func (w *world) checkNoLossAnnounced(result trunkline.Switchover) {
-	if slices.ContainsFunc(result.Warnings, announcedLoss.MatchString) {
+	isUnexpected := func(warning string) bool {
+		return !w.standby.hasFailedOver || !strings.Contains(warning, "stays inactive")
+	}
+	if slices.ContainsFunc(result.Warnings, isUnexpected) {
 		w.misreportf(w.topics[0], "a healthy switchover warns: %q", result.Warnings)
 	}
 }
@@ -181,8 +182,11 @@ func (c *call) beginSwitchover(isInterrupted bool) error {
 	}}
 	c.wakeClients()
 	c.strikeEitherCluster()
-	_, err := c.runSwitchover(ctx, options)
+	result, err := c.runSwitchover(ctx, options)
 	c.endFaultsOfBoth()
+	if err == nil && c.strike == nil && !isInterrupted && !c.blunders(hurries) {
+		c.checkNoLossAnnounced(result)
+	}
 	return err
 }
 

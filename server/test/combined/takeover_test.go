@@ -80,16 +80,9 @@ const lostValue = "lost"
 // model never learns of the record, so topics whose limits or bridges would notice it get none.
 func (c *call) reuseOffsets(lose func()) {
 	t := c.topic
-	end := int64(model.NoOffset)
 	if t.kind.limits == (model.Limits{}) && !t.has(withBridges) {
+		end := c.logEnd(t)
 		c.insist(t, "write a record that will be lost", func(c *call) error {
-			var offsets struct{ Partitions [1]struct{ Offset int64 } }
-			if err := c.query("OFFSETS "+t.log()+"@latest", &offsets); err != nil {
-				return err
-			}
-			if end == model.NoOffset {
-				end = offsets.Partitions[0].Offset
-			}
 			subject := t.name
 			if t.kind.subjects {
 				subject = t.prefix + "lost"
@@ -125,6 +118,7 @@ func takeOverLostLog(c *call) error {
 		c.repair()
 		c.insist(c.topic, "delete the log", func(*call) error { return b.Files().RemoveAll(b.Dir(c.topic.name, 0)) })
 		b.Start()
+		c.strikeAgain()
 		c.insist(c.topic, "take the lost log over", takeOver)
 	})
 	return nil

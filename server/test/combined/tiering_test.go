@@ -1,6 +1,8 @@
 package combined
 
 import (
+	"math"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/server/test/combined/model"
@@ -11,6 +13,7 @@ import (
 type tiering struct {
 	tierID      string // see findTierID
 	mayBeTiered bool
+	wasUntiered bool // tier=off has run in one of the clusters, so a copy may lack evicted records
 	mayBeExact  bool // the stream may have had limits or deleted messages, so it may refuse tiering
 }
 
@@ -28,6 +31,7 @@ func (w *world) isTieredNow(t *topic) bool {
 func setTiering(c *call) error { return c.command("TOPIC ALTER %s %s", c.topic.name, tierSettings) }
 
 func unsetTiering(c *call) error {
+	c.topic.wasUntiered = true
 	return c.command("TOPIC ALTER %s tier=off accept_delete=true", c.topic.name)
 }
 
@@ -54,6 +58,11 @@ func (c *call) turnTieringOff() {
 	if c.command("TOPIC ALTER %s tier=off", t.name) == nil {
 		c.report(t, model.Violation{Symptom: model.Misreported, Detail: "tier=off has deleted records without a warning"})
 	}
+	kept := slices.Repeat([]int64{math.MaxInt64}, t.count)
+	mayFillDisk := c.strike != nil && c.strike.fault.disk // a full disk evicts all uploaded records
+	if c.number%2 == 0 && !mayFillDisk {
+		kept = c.writeWithoutEviction()
+	}
 	c.strikeAgain()
 	c.operate("turn tiering off", unsetTiering)
 	c.doubtful = true
@@ -62,11 +71,24 @@ func (c *call) turnTieringOff() {
 		c.insist(t, "read the start of the log", func(c *call) error {
 			start, err := c.logStart()
 			if err == nil {
-				t.Remove(model.Removal{To: start, Outcome: model.Unknown, Cause: "tiering off"})
+				t.Remove(model.Removal{To: min(start, kept[t.id]), Outcome: model.Unknown, Cause: "tiering off"})
 			}
 			return err
 		})
 	})
+}
+
+// writeWithoutEviction uploads a record that also stays on the disks. It returns the first such offset of each partition.
+func (c *call) writeWithoutEviction() (kept []int64) {
+	t := c.topic
+	c.insist(t, "stop the eviction", func(c *call) error { return c.command("TOPIC ALTER %s local.bytes=1GiB local.time=1h", t.name) })
+	c.doubtful = true
+	c.settle()
+	t.eachPartition(func() { kept = append(kept, c.logEnd(t)) })
+	c.perform(step{action: writers[0], topic: t, user: admin, shape: ordinary, key: c.key})
+	c.row = c.action.name
+	pause(3 * time.Second)
+	return kept
 }
 
 // toggleTieringOfCopy changes the standby alone. A copy that has lost its evicted records must not count as synced.

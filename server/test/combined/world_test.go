@@ -140,6 +140,9 @@ func (w *world) equip(t *topic) {
 	if t.has(withWorkers) {
 		w.insist(t, "create the workers", createWorkers)
 	}
+	if t.has(withShareGroup) {
+		w.insist(t, "create the share group", createShareGroup)
+	}
 }
 
 func (w *world) close() {
@@ -227,6 +230,7 @@ func (c *call) attempt() error {
 	if c.action.global {
 		event.topic = nil
 	}
+	pairs := c.duePairs()
 	err := errNothingToDo
 	if c.applies() {
 		err = c.action.run(c)
@@ -256,7 +260,7 @@ func (c *call) attempt() error {
 		c.count(event.rows...)
 		c.count(c.topic.kind.name, c.user.name)
 		c.topic.usedRows[c.action.name] = true
-		c.countPairs()
+		c.count(pairs...)
 	case !allowed && (isRefusal(err) || strings.Contains(err.Error(), "NOT_ALLOWED")):
 		event.isIdle = true
 	default:

@@ -41,6 +41,9 @@ func (t *Topic) FailOver(synced *Topic, end int64, cause string) (lost []int64) 
 // fallBack undoes what the copy may not have got.
 func (e *entry) fallBack(before *entry, isNew, isLost bool) {
 	work := e.job
+	if e.shared != before.shared {
+		e.shared = maybeDone
+	}
 	switch {
 	case isLost && e.imported:
 		e.importAgain()

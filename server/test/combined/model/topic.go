@@ -38,6 +38,7 @@ type entry struct {
 	awaited   []*Transaction // readers may stop before it while one of them is pending
 	presence  presence
 	job       job
+	shared    jobState // in the share group: open, maybeDone or done
 	imported  bool
 	restored  bool
 	former    bool // it belongs to a deleted topic of this name
@@ -119,11 +120,6 @@ func (t *Topic) find(id int) *entry {
 
 // Has reports whether a record was sent to the topic.
 func (t *Topic) Has(id int) bool { return t.find(id) != nil }
-
-// HasHadRecords reports whether the topic, or an earlier topic of its name, has acknowledged a record.
-func (t *Topic) HasHadRecords() bool {
-	return slices.ContainsFunc(t.entries, func(e *entry) bool { return e.Outcome == Acked })
-}
 
 // End returns the offset after the last one that a client has seen.
 func (t *Topic) End() int64 {
