@@ -99,7 +99,7 @@ func (l *copiedLog) open(ctx context.Context, from source) {
 	if !l.isVerified || l.isTailDue || begin.Sub(l.located) > tailPause {
 		if err := l.locate(ctx, from); err != nil {
 			l.fail(err)
-			l.retryAt = time.Now().Add(retryShare * time.Since(begin))
+			l.retryAt = time.Now().Add(min(retryShare*time.Since(begin), tailPause))
 			return
 		}
 	}

@@ -129,7 +129,7 @@ func (p *watchedPartition) collect(ctx context.Context, cp *Partition, confirms 
 		isCut, p.failure = p.readPage(ctx, cp, confirms, page)
 	}
 	if p.failure != nil {
-		p.retryAt = time.Now().Add(changedShare * time.Since(begin))
+		p.retryAt = time.Now().Add(changedShare * min(time.Since(begin), changedTime))
 	}
 	result.Risks = p.risks
 	result.GoneGroups = slices.Collect(maps.Keys(page.gone))
