@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -229,11 +230,13 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 			p.incomplete = true
 		}
 	}
-	if !s.saving.due.IsZero() && (!now.Before(s.saving.due) || len(s.consumers) == 0) {
+	lingers := len(s.consumers) == 0 && s.lingersLocked(now)
+	isLastChance := len(s.consumers) == 0 && !lingers
+	if !s.saving.due.IsZero() && (!now.Before(s.saving.due) || isLastChance) {
 		s.saveLocked(nil)
 	}
-	if len(s.consumers) == 0 && s.lingersLocked(now) {
-		return nil, now.Add(checkEvery)
+	if lingers {
+		return nil, cmp.Or(s.saving.due, now.Add(checkEvery))
 	}
 	if len(s.consumers) == 0 || g.deleted {
 		s.stopLocked()
