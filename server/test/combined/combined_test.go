@@ -29,6 +29,7 @@ var (
 	aimsAtPairs = flag.Bool("pairs", false, "let every second seed aim at a pair of a feature and a procedure")
 	showSteps   = flag.Bool("steps", false, "print all steps")
 	showLogs    = flag.Bool("logs", false, "print the logs of the brokers")
+	showStacks  = flag.Bool("stacks", false, "print the goroutines at the moment of a finding")
 )
 
 const (

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
+	"runtime/pprof"
 	"slices"
 	"strings"
 	"testing"
@@ -316,6 +318,9 @@ func (w *world) collect(t *topic) {
 
 // report notes a finding, and abandons the scenario.
 func (w *world) report(t *topic, v model.Violation) {
+	if *showStacks {
+		_ = pprof.Lookup("goroutine").WriteTo(os.Stdout, 1) // the finding is printed in any case
+	}
 	w.finding = &finding{Violation: v, topic: t, row: w.row, brokers: w.brokers, history: w.historyOf(t)}
 	panic(errAbandoned)
 }
