@@ -217,6 +217,9 @@ func (inv *Inventory) SetRules(r Rules, logEnd record.Offset) {
 		inv.note.Schedules = inv.scheduleState()
 		clear(inv.timetable.failures)
 	}
+	if !r.Restoring && inv.note.Rules.Restoring {
+		inv.cutSchedules(logEnd)
+	}
 	inv.note.Rules = r
 	if !r.TTLs {
 		inv.deadlines = nil

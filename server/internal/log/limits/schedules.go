@@ -164,6 +164,15 @@ func (inv *Inventory) RestoreSchedules(state *backup.Schedules) {
 	}
 }
 
+// cutSchedules removes what the source of a copy has noted about records that the copy lacks. After a forced promotion,
+// new records get their offsets.
+func (inv *Inventory) cutSchedules(logEnd record.Offset) {
+	inv.note.Schedules = inv.note.Schedules.Below(logEnd)
+	for s := range inv.timetable.repeating {
+		s.last = min(s.last, logEnd-1)
+	}
+}
+
 // Dropped counts the waiting schedules that a stream has removed without a request to do so.
 type Dropped struct {
 	Count int64 `json:"count"`

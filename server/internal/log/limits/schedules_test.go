@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
@@ -26,6 +27,33 @@ func replayed(n Note, log ...record.Record) *Inventory {
 		inv.Add(inv.End(), &r, 0)
 	}
 	return inv
+}
+
+func TestPromotedCopyDropsWhatItsSourceNotedAboutMissingRecords(t *testing.T) {
+	copying := scheduling
+	copying.Restoring = true
+	promoted := func(noted backup.Schedules, log ...record.Record) *Inventory {
+		inv := replayed(Note{Rules: copying, Schedules: noted}, log...)
+		inv.SetRules(scheduling, inv.End())
+		return inv
+	}
+
+	inv := promoted(backup.Schedules{Authors: []backup.Author{{Below: 5, Stored: "a", Acting: "a#source"}}}, onceAt5s)
+	if copied, next := inv.ActingAuthor(0, []byte("a")), inv.ActingAuthor(1, []byte("a")); string(copied) != "a#source" || string(next) != "a" {
+		t.Errorf("the copied schedule has the author %s, and a new schedule %s", copied, next)
+	}
+
+	inv = promoted(backup.Schedules{From: 5})
+	inv.Add(0, &onceAt5s, 0)
+	if _, isDue := inv.TakeTurn(5000); !isDue {
+		t.Error("a new schedule counts as data")
+	}
+
+	inv = promoted(backup.Schedules{Repeats: []backup.Repeat{{Offset: 0, Last: 5, Due: 5000}}}, every5s)
+	inv.Add(1, &nextAt10s, 5000)
+	if next := inv.NextTurn(); next != 10000 {
+		t.Errorf("after its message, a repeating schedule is due at %d", next)
+	}
 }
 
 func TestTurnClosesWithAnyEndOfItsSchedule(t *testing.T) {
