@@ -245,7 +245,7 @@ func (w *BackupWatch) collectLog(ctx context.Context, t *Topic, l *watchedLog, r
 	switch {
 	case err != nil:
 		l.failure = errcode.From(err, errcode.StorageUnavailable).What
-		l.dueAt = time.Now().Add(describeShare * min(time.Since(begin), describeTime)) // a disk that hangs ignores the deadline
+		l.dueAt = time.Now().Add(describeShare * min(time.Since(begin), describeTime)) // schedules have a longer deadline
 		*result = backup.ChangedLog{Partition: result.Partition, Error: l.failure}
 	case before.dueAt.IsZero(): // the logs of a full result must not become due together
 		l.dueAt = begin.Add(refreshEvery/2 + rand.N(refreshEvery))

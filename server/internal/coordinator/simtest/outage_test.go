@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
@@ -73,6 +75,34 @@ func TestRefusedAcknowledgementCountsWhenItIsStored(t *testing.T) {
 		<-time.After(time.Minute)
 		expectAnswer(t, l, "GROUP LAG jobs:workers", `"lag":1,`)
 		expectAnswer(t, l, "COMMITTED jobs:workers", `"offset":2`)
+	})
+}
+
+// A group with order=key keeps its goroutine for a while after its last member has left.
+func TestGroupWithoutMembersPausesBetweenRefusedSaves(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		s := sim.StartServer(t)
+		l := scenario.CreateJobs(t, s, "order=key")
+		nc := scenario.DialNATS(t, s)
+		for range 3 {
+			_, err := nc.RequestMsg(&nats.Msg{Subject: "jobs", Header: nats.Header{"Key": {"k"}}}, time.Minute)
+			scenario.Must(t, err)
+		}
+		first := callAPI(t, nc, "CONSUMER.MSG.NEXT.jobs.workers", "2")
+		expectAnswer(t, l, "GROUP CREATE filler", "+OK")
+		free := s.FillDisk(0)
+		for strings.HasPrefix(l.Ask("GROUP SEEK filler jobs@0"), "DATA") { // uses up the allocated space
+			l.Read()
+		}
+		<-time.After(3 * time.Second)
+		scenario.Must(t, nc.Publish(first.Reply, nil))
+		<-time.After(5 * time.Second) // a busy loop would stop the fake clock
+		if attempts := strings.Count(s.Log(), "was not stored; will retry"); attempts == 0 || attempts > 20 {
+			t.Errorf("the group has logged %d attempts", attempts)
+		}
+		free()
+		<-time.After(time.Minute)
+		expectAnswer(t, l, "COMMITTED jobs:workers", `"offset":1`)
 	})
 }
 
