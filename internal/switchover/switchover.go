@@ -4,8 +4,8 @@
 //	former standby:  Standby ───────────────────Promote──▶ Promoting ──Finish──▶ Primary
 //	abandoned:       Standby ──Decline──▶ Standby, and then Fenced ──Lift──▶ Primary
 //
-// Each cluster stores its State, and changes it only with Apply. The command stores nothing. It reads both states, and
-// sends the step that Next returns, so it can be interrupted anywhere.
+// Each cluster stores its State, and changes it only with Apply and Follow. The command stores nothing. It reads both
+// states, and sends the step that Next returns, so it can be interrupted anywhere.
 //
 // Each attempt has a new term, and a step applies to one term only. A late step of an earlier attempt therefore has no
 // effect. The standby decides an attempt by storing its term: with Promote or with Decline, whichever comes first.
@@ -85,6 +85,15 @@ func (s State) Apply(step Step) (State, error) {
 	return s, ErrOutdated
 }
 
+// Follow returns the state of a cluster that has read its source's state. A standby takes the term of its primary, so that
+// its forced promotion counts as the later one, even if it cannot reach the primary then.
+func (s State) Follow(source State) State {
+	if s.Role == Standby && source.Role == Primary {
+		s.Term = max(s.Term, source.Term)
+	}
+	return s
+}
+
 // Move is what the command does next. The zero value means that it is done.
 type Move struct {
 	Step
@@ -94,7 +103,8 @@ type Move struct {
 // These errors mean that no step leads to the goal.
 var (
 	ErrOpposite   = errors.New("a switchover in the other direction is in progress")
-	ErrSuperseded = errors.New("both clusters have been primaries, and the other cluster was promoted last")
+	ErrSuperseded = errors.New("both clusters have been primaries, and the other cluster was promoted last; " +
+		"run the switchover there, or first make this cluster the later one with trunkline mirror promote --force")
 	ErrNoPrimary  = errors.New("both clusters are standbys")
 	ErrTooLate    = errors.New("the standby has been promoted")
 	ErrNoAttempt  = errors.New("this cluster is the primary, and the other cluster is its standby, so there is nothing to abandon")

@@ -22,6 +22,19 @@ func TestNextRefusesStatesThatNeedAnOperator(t *testing.T) {
 	}
 }
 
+func TestStandbyThatIsForcedWithoutItsPrimaryCountsAsPromotedLast(t *testing.T) {
+	primary := State{Primary, 2} // it was forced while the other cluster was fenced in term 1
+	for _, other := range []State{primary, {Fenced, 3}} {
+		forced, _ := State{Standby, 1}.Follow(primary).Apply(Step{Action: Force})
+		if _, err := Next(forced, other); err != nil {
+			t.Errorf("%v beside %v: %v", forced, other, err)
+		}
+	}
+	if got := (State{Standby, 1}).Follow(State{Fenced, 2}); got.Term != 1 {
+		t.Errorf("the standby has declined the switchover: %v", got)
+	}
+}
+
 func TestFirstStateMakesTheClusterWithoutTopicsTheStandby(t *testing.T) {
 	for name, row := range map[string]struct {
 		Encounter

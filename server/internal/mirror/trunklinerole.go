@@ -118,6 +118,7 @@ func (s *trunklineSource) nextLink() (next switchover.Link, isDecided bool) {
 	next.Users = s.config.CopiesUsers()
 	switch {
 	case next.Role != "":
+		next.State = next.Follow(s.peer().State)
 		isDecided = true
 	case next.IsPartial:
 		next.Role = switchover.Standby
