@@ -118,7 +118,13 @@ func takeOverLostLog(c *call) error {
 		c.repair()
 		c.insist(c.topic, "delete the log", func(*call) error { return b.Files().RemoveAll(b.Dir(c.topic.name, 0)) })
 		b.Start()
+		c.close()
 		c.strikeAgain()
+		if takeOver(c) == nil && !c.blunders(repeats) {
+			return
+		}
+		c.endFaults()
+		c.recent = nil // the cluster cannot settle before the takeover
 		c.insist(c.topic, "take the lost log over", takeOver)
 	})
 	return nil
