@@ -32,9 +32,11 @@ func (w *world) switchOver() {
 }
 
 // checkNoLossAnnounced accepts no warning, except for the topics that only the former primary had at a forced promotion.
+// A mirror also restarts without a loss if the coordinator of its lock moves.
 func (w *world) checkNoLossAnnounced(result trunkline.Switchover) {
 	isUnexpected := func(warning string) bool {
-		return !w.standby.hasFailedOver || !strings.Contains(warning, "stays inactive")
+		isLeftOver := w.standby.hasFailedOver && strings.Contains(warning, "stays inactive")
+		return !isLeftOver && !strings.Contains(warning, "keep the lock of the bridge")
 	}
 	if slices.ContainsFunc(result.Warnings, isUnexpected) {
 		w.misreportf(w.topics[0], "a healthy switchover warns: %q", result.Warnings)
