@@ -186,6 +186,7 @@ func New(o Options) (*Manager, error) {
 // Start starts the background work. The topics that existed at the start of the broker must be set.
 func (m *Manager) Start() {
 	m.checkpoint.forgetLoaded()
+	m.save() // the file may have a topic whose deletion the last process has missed, and the next topic can have its name
 	for _, task := range []func(context.Context){m.assignments.watch, m.assignments.writeAll, m.gossip, m.tick,
 		m.detectSilence, m.electEarly, m.move, m.balance, m.scrub, m.restoreFiles, m.pollCleaned, m.saveRegularly, m.probeDisk} {
 		m.tasks.Go(func() { task(m.ctx) })
