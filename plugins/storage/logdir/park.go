@@ -16,16 +16,17 @@ import (
 
 // activeUse tracks the users of the active file. Guarded by Log.mu.
 type activeUse struct {
-	count      int          // number of appends and syncs in progress
-	idle       *sync.Cond   // signalled when count falls, when appends resume, and when the log goes offline
-	paused     bool         // no append may begin, because the log is being parked, sealed or truncated
-	busy       bool         // the log is among the busyLogs
-	keepsLease bool         // the log is parked, and the plugin still counts its lease as held
-	appended   int64        // bytes of all appends so far
-	syncMu     iolock.Mutex // held during a sync; see Log.syncActive
-	rewriteMu  iolock.Mutex // held during Replace and Mend
-	trims      atomic.Int32 // calls of Trim and Expire in progress
-	pluginEnds int          // number of plugin processes in a row that ended while they opened this log
+	count         int          // number of appends and syncs in progress
+	idle          *sync.Cond   // signalled when count falls, when appends resume, and when the log goes offline
+	paused        bool         // no append may begin, because the log is being parked, sealed or truncated
+	busy          bool         // the log is among the busyLogs
+	keepsLease    bool         // the log is parked, and the plugin still counts its lease as held
+	appended      int64        // bytes of all appends so far
+	syncMu        iolock.Mutex // held during a sync; see Log.syncActive
+	rewriteMu     iolock.Mutex // held during Replace and Mend
+	trims         atomic.Int32 // calls of Trim and Expire in progress
+	isStartUnsure atomic.Bool  // the last trim has ended without an answer
+	pluginEnds    int          // number of plugin processes in a row that ended while they opened this log
 
 	loweredAt record.Offset // the end of the log when its size limit was lowered on a full disk
 }

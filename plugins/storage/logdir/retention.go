@@ -40,6 +40,15 @@ func (l *Log) Expire(ctx context.Context, age time.Duration, bytes int64, limit 
 // IsTrimming reports whether a call of Trim or Expire is in progress.
 func (l *Log) IsTrimming() bool { return l.use.trims.Load() > 0 }
 
+// ConfirmStart asks the plugin for the log start if a trim has ended without an answer, because that trim may still raise it.
+func (l *Log) ConfirmStart(ctx context.Context) error {
+	if !l.use.isStartUnsure.Load() {
+		return nil
+	}
+	_, err := l.Trim(ctx, l.LogStart())
+	return err
+}
+
 // IsKept reports whether retention is paused.
 func (o *OpenOptions) IsKept() bool { return o.KeepAll != nil && o.KeepAll() }
 
@@ -175,10 +184,12 @@ func (l *Log) Trim(ctx context.Context, to record.Offset) (record.Offset, error)
 		done, err = p.Store.Trim(ctx, storage.TrimRequest{Partition: l.part, Instance: l.dir.instance, LogStart: to})
 		switch {
 		case err == nil:
+			l.use.isStartUnsure.Store(false)
 			return nil
 		case errors.Is(err, storage.ErrFull), errors.Is(err, storage.ErrNotOpen):
 			return err
 		}
+		l.use.isStartUnsure.Store(true)
 		if failed := l.callFailed(ctx, p, err); failed != nil {
 			return failed
 		}

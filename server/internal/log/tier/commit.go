@@ -202,6 +202,18 @@ func (l *Log) commit(ctx context.Context, rule Rule) (*Stored, error) {
 // trimPause is the pause between two looks at a trim of the local log.
 const trimPause = 10 * time.Millisecond
 
+// awaitLocalTrims waits until the local start is certain. A trim from before tier=on would look like an eviction, or like a loss.
+func (l *Log) awaitLocalTrims(ctx context.Context) error {
+	for l.files.IsTrimming() {
+		if err := backoff.Sleep(ctx, trimPause); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := localContext(ctx)
+	defer cancel()
+	return l.files.ConfirmStart(ctx)
+}
+
 // claim makes the first commit of a leadership, and reads the bucket's clock from it. It also stores an amended start.
 func (l *Log) claim(ctx context.Context) error {
 	clock := l.clock.Load()
@@ -209,10 +221,8 @@ func (l *Log) claim(ctx context.Context) error {
 	if isClaimed && !l.view.Load().IsAmended && l.files.LogStart() <= l.Manifest().End {
 		return nil
 	}
-	for l.files.IsTrimming() { // one from before tier=on would look like an eviction, or like a loss
-		if err := backoff.Sleep(ctx, trimPause); err != nil {
-			return err
-		}
+	if err := l.awaitLocalTrims(ctx); err != nil {
+		return err
 	}
 	_, err := l.commit(ctx, func(m manifest.Manifest) (manifest.Manifest, error) { return m, nil })
 	if err != nil {

@@ -221,3 +221,26 @@ func TestHistoryStartsInsideABatchThatExceedsABlock(t *testing.T) {
 		c.wantFrom(140)
 	})
 }
+
+func TestTrimWithoutAnAnswerLeavesNoHoleAfterTierOn(t *testing.T) {
+	for write := 1; write <= 6; write++ {
+		run(t, alone, "", func(t *testing.T, c *tiered) {
+			b := c.Brokers[0]
+			c.CreateTopic("other", "tier=on") // the first one changes the format on the disk
+			c.publish(b, 3)
+			pause(5 * time.Second)
+			_, thaw := sim.FreezeAt(c.Cluster, b, write)
+			b.Ask("TOPIC TRIM t/0@1")
+			alter := b.Line()
+			alter.Send("TOPIC ALTER t " + evicting + "\n")
+			pause(3 * time.Second)
+			thaw()
+			scenario.Expect(t, alter, "+OK…")
+			pause(time.Minute)
+
+			if a := b.Ask("GET t/0@earliest"); strings.HasPrefix(a.Line, "-ERR") {
+				t.Errorf("with a disk that hangs at write %d: %s", write, a.Line)
+			}
+		})
+	}
+}
