@@ -128,6 +128,9 @@ func (w *world) setUp() {
 			w.insist(t, "create the second stream with a source", createChain)
 		}
 	}
+	if len(w.origins()) > 0 {
+		pause(time.Second) // until the sources have chosen their starts
+	}
 	if slices.ContainsFunc(w.topics, func(t *topic) bool { return t.has(withBridges) }) {
 		w.startNATS()
 		w.startBridges()
