@@ -82,7 +82,7 @@ func (c *call) turnTieringOff() {
 func (c *call) writeWithoutEviction() (kept []int64) {
 	t := c.topic
 	c.insist(t, "stop the eviction", func(c *call) error { return c.command("TOPIC ALTER %s local.bytes=1GiB local.time=1h", t.name) })
-	c.doubtful = true
+	pause(11 * time.Second) // a follower's report of a full disk evicts records for 10 s
 	c.settle()
 	t.eachPartition(func() { kept = append(kept, c.logEnd(t)) })
 	c.perform(step{action: writers[0], topic: t, user: admin, shape: ordinary, key: c.key})
