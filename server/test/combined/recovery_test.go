@@ -180,11 +180,17 @@ func (w *world) emptyMetadataStore() {
 
 // electAll elects a leader for each offline partition. It returns an error until none is left.
 func electAll(c *call) error {
-	var info struct{ Offline []string }
+	var info struct {
+		Offline []struct {
+			Topic     string
+			Partition int
+		}
+	}
 	if err := c.query("CLUSTER INFO", &info); err != nil || len(info.Offline) == 0 {
 		return err
 	}
-	for _, address := range info.Offline {
+	for _, p := range info.Offline {
+		address := fmt.Sprint(p.Topic, "/", p.Partition)
 		err := c.command("CLUSTER ELECT %s unclean=true", address)
 		c.logf(nil, "election", "in %s: %v", address, err)
 	}

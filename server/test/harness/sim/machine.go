@@ -83,6 +83,9 @@ func (m *machine) Start() error {
 	m.world.servers.Go(func() { p.exit(p.serve(ctx, p.server, ready)) })
 	select {
 	case <-ready:
+		if p.killed.Load() {
+			return errors.New("server was killed during its start")
+		}
 		return nil
 	case <-p.ended:
 		return fmt.Errorf("server exited with 1: %w", p.err)
