@@ -199,8 +199,11 @@ func (c *call) completeSwitchover() {
 	s.insist(c.topic, "complete the switchover", func(operator *call) error {
 		ctx, cancel := context.WithTimeout(c.t.Context(), progressTimeout/2)
 		defer cancel()
-		_, err := c.runSwitchover(ctx, trunkline.SwitchoverOptions{})
+		result, err := c.runSwitchover(ctx, trunkline.SwitchoverOptions{})
 		if errors.Is(err, trunkline.ErrDiverged) {
+			if len(filter(result.Differences, c.isEmptiedByCrash)) == len(result.Differences) {
+				return nil
+			}
 			c.report(c.topic, model.Violation{Symptom: model.Different, Detail: err.Error()})
 		}
 		if err != nil {
@@ -208,6 +211,13 @@ func (c *call) completeSwitchover() {
 		}
 		return err
 	})
+}
+
+// isEmptiedByCrash reports whether a difference is only that the step's fault has emptied the former primary's topic in memory.
+func (c *call) isEmptiedByCrash(d trunkline.Difference) bool {
+	isVolatile := slices.ContainsFunc(c.topics, func(t *topic) bool { return t.name == d.Topic && t.kind.volatile })
+	hasRecords := slices.ContainsFunc(d.Partitions, func(p answer.PartitionDifference) bool { return p.From < p.To })
+	return isVolatile && !hasRecords && c.strike != nil && c.strike.fault.kills
 }
 
 // changeRoles is a switchover by a fallible operator.
