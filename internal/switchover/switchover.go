@@ -105,9 +105,9 @@ var (
 	ErrOpposite   = errors.New("a switchover in the other direction is in progress")
 	ErrSuperseded = errors.New("both clusters have been primaries, and the other cluster was promoted last; " +
 		"run the switchover there, or first make this cluster the later one with trunkline mirror promote --force")
-	ErrNoPrimary  = errors.New("both clusters are standbys")
-	ErrTooLate    = errors.New("the standby has been promoted")
-	ErrNoAttempt  = errors.New("this cluster is the primary, and the other cluster is its standby, so there is nothing to abandon")
+	ErrNoPrimary = errors.New("both clusters are standbys")
+	ErrTooLate   = errors.New("the standby has been promoted")
+	ErrNoAttempt = errors.New("this cluster is the primary, and the other cluster is its standby, so there is nothing to abandon")
 )
 
 // Next returns the move that brings a target closer to being the only primary. The two states need not be from the same

@@ -2,6 +2,7 @@ package testcluster
 
 import (
 	"fmt"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -119,6 +120,9 @@ func (b *Broker) Wipe() {
 	b.t.Helper()
 	b.Kill()
 	Await(b.t, "the data is removed", func() error { return b.Files().RemoveAll(b.Data) })
+	if err := b.Files().SyncDir(filepath.Dir(b.Data)); err != nil { // a power loss must not bring it back
+		b.t.Fatal(err)
+	}
 }
 
 // PowerLoss kills running brokers and drops everything that they have not synced. Processes need Options.DiskBytes.
