@@ -125,7 +125,8 @@ func (a mirrorAdmin) keptWarnings(r request.Promote) []string {
 	if names == nil {
 		return nil
 	}
-	return []string{"these copies stay read-only and inactive unless you name them, because the source does not have their topics: " + strings.Join(names, ", ")}
+	const warning = "these copies stay read-only and inactive unless you name them, because the source does not have their topics: "
+	return []string{warning + strings.Join(names, ", ")}
 }
 
 // copyOf returns the local topic that a mirror has created, or nil.
