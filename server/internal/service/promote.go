@@ -265,7 +265,8 @@ func (a mirrorAdmin) describeAge(ctx context.Context, t *broker.Topic) string {
 }
 
 // otherLosses has what a forced promotion may lose apart from records.
-const otherLosses = "recent committed offsets, deletions, settings and topics may be missing too, and a transaction may be copied only in part"
+const otherLosses = "recent committed offsets, deletions, settings and topics may be missing too, and a transaction may be copied only in part; " +
+	"if an import or a client stores a missing record again, an export may publish it a second time"
 
 // endsShownMax is the number of partitions whose ends a warning lists.
 const endsShownMax = 16

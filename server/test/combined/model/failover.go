@@ -48,6 +48,7 @@ func (e *entry) fallBack(before *entry, isNew, isLost bool) {
 	case isLost && e.imported:
 		e.importAgain()
 		e.restored = true
+		e.refetched = true
 	case e.Scheduled && isNew && (isLost || !e.hasOffset()): // the copy may have its schedule, and may lack its cancellation
 		e.Outcome = Unknown
 		e.Offset = NoOffset

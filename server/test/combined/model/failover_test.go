@@ -13,7 +13,18 @@ func TestFailOverExcusesOnlyTheAnnouncedLoss(t *testing.T) {
 	}
 	nothing := func() {}
 	trim := func(t *Topic) func() { return func() { t.Remove(Removal{To: 4, Outcome: Acked}) } }
+	exportTwice := func(end int64) func(*Topic) {
+		return func(t *Topic) {
+			synced := t.Backup()
+			write(t, 2, Queued)
+			read(t, 0, 1, 2)
+			t.FailOver(synced, end, "forced promotion")
+			t.ReadExport([]Record{at(2, 0), at(2, 1)})
+		}
+	}
 	check(t, []history{
+		{name: "lost import that is exported again", run: exportTwice(2)},
+		{name: "copied import that is exported again", want: Duplicated, run: exportTwice(3)},
 		{name: "announced loss", run: func(t *Topic) { failOver(t, 3, nothing); read(t, 0, 1, 2) }},
 		{name: "loss before the announced offset", want: Lost, run: func(t *Topic) { failOver(t, 3, nothing); read(t, 0, 1) }},
 		{name: "loss of a synced record", want: Lost, run: func(t *Topic) { failOver(t, 1, nothing) }},

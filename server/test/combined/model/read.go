@@ -146,7 +146,7 @@ func (t *Topic) ReadExport(records []Record, causes ...string) (missing []int) {
 	newest := map[string]int64{} // offsets by key
 	for _, r := range records {
 		e := t.identify(r)
-		if e == nil {
+		if e == nil || e.refetched {
 			continue
 		}
 		if seen[e] {
