@@ -93,7 +93,7 @@ func (s *trunklineSource) round(ctx context.Context, r *runner) error {
 	}
 	report, err := s.check(ctx, r, begin)
 	if err == nil {
-		s.isAwaited, err = r.send(ctx, report, begin)
+		s.isAwaited, err = r.send(ctx, report, s.checkedAt(begin))
 	}
 	if err != nil {
 		return err
@@ -106,6 +106,15 @@ func (s *trunklineSource) round(ctx context.Context, r *runner) error {
 		pause = roundTimeMin
 	}
 	return backoff.Sleep(ctx, time.Until(polled.Add(pause)))
+}
+
+// checkedAt returns the time since which the round that began at begin has seen the whole source. That is an earlier time
+// if the round has skipped the users and groups.
+func (s *trunklineSource) checkedAt(begin time.Time) time.Time {
+	if s.isFollowing() && !s.state.checked.IsZero() {
+		return s.state.checked
+	}
+	return begin
 }
 
 // prepare does what does not need the source, and connects to it.
@@ -224,7 +233,7 @@ func (s *trunklineSource) check(ctx context.Context, r *runner, begin time.Time)
 	}
 	r.check(ctx)
 	if s.isFollowing() {
-		s.followState(ctx, r.topics)
+		s.followState(ctx, r.topics, begin)
 	}
 	if s.hasRejoined() {
 		s.isBusy = true

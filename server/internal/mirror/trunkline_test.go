@@ -318,6 +318,23 @@ func TestSwitchoverWaitsForACopyThatIsFarBehind(t *testing.T) {
 	})
 }
 
+func TestCheckThatSkipsTheGroupsKeepsTheTimeOfTheirCopy(t *testing.T) {
+	s, _, _ := newStandby(logOf(0, 0), 0)
+	earlier := time.Now().Add(-time.Minute)
+	s.followState(t.Context(), nil, earlier)
+	s.state.dueAt = time.Now().Add(time.Hour)
+	begin := time.Now()
+	s.followState(t.Context(), nil, begin)
+	if got := s.checkedAt(begin); !got.Equal(earlier) {
+		t.Errorf("a check without the groups counts from %v, want %v", got, earlier)
+	}
+	s.state.dueAt = time.Time{}
+	s.followState(t.Context(), nil, begin)
+	if got := s.checkedAt(begin); !got.Equal(begin) {
+		t.Errorf("a whole check counts from %v, want %v", got, begin)
+	}
+}
+
 func TestTroubledBrokerIsTriedLast(t *testing.T) {
 	expect(t, "the addresses", orderAddresses([]string{"a"}, []string{"b", "a", "c"}, ""), "[a b c]")
 	expect(t, "the addresses", orderAddresses([]string{"a"}, []string{"b", "a", "c"}, "a"), "[b c a]")

@@ -18,9 +18,10 @@ import (
 
 // followedState is the outcome of the last attempt to copy the users and groups, and what the next one has to know.
 type followedState struct {
-	dueAt  time.Time
-	groups []*followedGroup
-	sent   map[string]sentGroup // by the id of the group
+	checked time.Time // when the round of that attempt began
+	dueAt   time.Time
+	groups  []*followedGroup
+	sent    map[string]sentGroup // by the id of the group
 	// unknown has the ids of local groups and users of which the source knows nothing.
 	unknown map[string]bool
 
@@ -34,13 +35,13 @@ type followedState struct {
 const seenEvery = time.Hour
 
 // followState copies the users and groups. Many busy groups take at most a share of the time, except before a promotion.
-func (s *trunklineSource) followState(ctx context.Context, topics []*topic) {
+func (s *trunklineSource) followState(ctx context.Context, topics []*topic, checked time.Time) {
 	byName := make(map[string]*topic, len(topics))
 	for _, t := range topics {
 		byName[t.local.Name] = t
 	}
 	if begin := time.Now(); s.source.IsConfirmed || !begin.Before(s.state.dueAt) {
-		s.state = followedState{sent: s.state.sent, unknown: s.state.unknown, isConfirmed: s.source.IsConfirmed}
+		s.state = followedState{checked: checked, sent: s.state.sent, unknown: s.state.unknown, isConfirmed: s.source.IsConfirmed}
 		s.state.isMissing = slices.ContainsFunc(topics, func(t *topic) bool { return t.isMissing })
 		s.copyState(ctx, byName)
 		s.state.dueAt = time.Now().Add(min(copyShare*time.Since(begin), copyTimeMax))
