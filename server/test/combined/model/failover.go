@@ -49,6 +49,8 @@ func (e *entry) fallBack(before *entry, isNew, isLost bool) {
 		e.importAgain()
 		e.restored = true
 		e.refetched = true
+	case e.imported && isNew && !e.hasOffset(): // the former primary may have stored it after the last read
+		e.refetched = true
 	case e.Scheduled && isNew && (isLost || !e.hasOffset()): // the copy may have its schedule, and may lack its cancellation
 		e.Outcome = Unknown
 		e.Offset = NoOffset

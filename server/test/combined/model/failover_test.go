@@ -25,6 +25,12 @@ func TestFailOverExcusesOnlyTheAnnouncedLoss(t *testing.T) {
 	check(t, []history{
 		{name: "lost import that is exported again", run: exportTwice(2)},
 		{name: "copied import that is exported again", want: Duplicated, run: exportTwice(3)},
+		{name: "unread import that is exported again", run: func(t *Topic) {
+			synced := t.Backup()
+			write(t, 2, Queued)
+			t.FailOver(synced, 2, "forced promotion")
+			t.ReadExport([]Record{at(2, 0), at(2, 1)})
+		}},
 		{name: "announced loss", run: func(t *Topic) { failOver(t, 3, nothing); read(t, 0, 1, 2) }},
 		{name: "loss before the announced offset", want: Lost, run: func(t *Topic) { failOver(t, 3, nothing); read(t, 0, 1) }},
 		{name: "loss of a synced record", want: Lost, run: func(t *Topic) { failOver(t, 1, nothing) }},

@@ -41,7 +41,7 @@ type entry struct {
 	shared    jobState // in the share group: open, maybeDone or done
 	imported  bool
 	restored  bool
-	refetched bool // a forced promotion has announced its loss, so that the import stores it as a new record
+	refetched bool // a forced promotion may have lost it, so that the import stores it as a new record
 	former    bool // it belongs to a deleted topic of this name
 	deletable bool // something else than a limit may have removed it
 	attacked  bool // a later record would replace it, whose writer lacks the permission for that
