@@ -156,6 +156,7 @@ func TestOfflinePartitionOfThePrimaryDelaysOnlyItself(t *testing.T) {
 		return nil
 	})
 	east.StartAll()
+	east.WaitInSync("t") // the other brokers reconnect a moment after the broker is ready
 	east.run("trunkline pub t/1 2")
 	west.awaitCopy("t", "[2 2 2]")
 }
