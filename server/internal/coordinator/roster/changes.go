@@ -119,9 +119,15 @@ func (w *GroupWatch) Collect(ctx context.Context, confirms bool, into *backup.Ch
 	}
 }
 
+// isBackingOff reports whether the last read has failed, and the next read is not due. A confirmed read can succeed
+// before retryAt. That ends the pause, because a skipped read without an error would look like unchanged groups.
+func (p *watchedPartition) isBackingOff(now time.Time) bool {
+	return p.failure != nil && now.Before(p.retryAt)
+}
+
 func (p *watchedPartition) collect(ctx context.Context, cp *Partition, confirms bool) (result backup.Changes, _ *errcode.Error) {
 	begin := time.Now()
-	if !confirms && begin.Before(p.retryAt) {
+	if !confirms && p.isBackingOff(begin) {
 		return result, p.failure
 	}
 	page := groupPages{changed: make(map[string]backup.ChangedGroup), gone: make(map[string]bool)}
