@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"log/slog"
 	"os"
 	"runtime"
 	"strconv"
@@ -57,6 +58,23 @@ func WithTimeout(ctx context.Context, pid func() int, limit time.Duration, cause
 		}
 	})
 	return ctx, func() { cancel(nil); waiter.Wait() }
+}
+
+// Announce logs a message at intervals, with the time waited so far, until the caller calls stop.
+func Announce(log *slog.Logger, every time.Duration, msg string, args ...any) (stop func()) {
+	begin, done := time.Now(), make(chan struct{})
+	var announcer sync.WaitGroup
+	announcer.Go(func() {
+		for {
+			select {
+			case <-time.After(every):
+				log.With(args...).Info(msg, "waited", time.Since(begin).Round(time.Second).String())
+			case <-done:
+				return
+			}
+		}
+	})
+	return func() { close(done); announcer.Wait() }
 }
 
 // usage is the state of all threads of a process.

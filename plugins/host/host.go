@@ -55,7 +55,9 @@ type Spec struct {
 // Options configure the supervision. A zero field means its default. StartTimeout and HeartbeatTimeout do not include
 // the time in which the plugin or the host waits for a processor.
 type Options struct {
-	// StartTimeout is the time limit from the start to the first successful health check, without OnUp. Default 5 s.
+	// StartTimeout is the time limit from the start to the first successful health check, without OnUp. The default is
+	// 2 minutes, because an emulated machine or a slow disk can take that long to load a program. The host logs the wait
+	// after each twentieth of the limit. A plugin that exits fails at once.
 	StartTimeout time.Duration
 	// A plugin is considered hanging after HeartbeatMisses health checks in a row without an answer within
 	// HeartbeatTimeout. The defaults are 500 ms, 1 s and 2, in the order of the fields.
@@ -76,7 +78,7 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	setDuration(&o.StartTimeout, 5*time.Second)
+	setDuration(&o.StartTimeout, 2*time.Minute)
 	setDuration(&o.HeartbeatEvery, 500*time.Millisecond)
 	setDuration(&o.HeartbeatTimeout, time.Second)
 	setDuration(&o.BackoffMin, 100*time.Millisecond)

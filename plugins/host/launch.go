@@ -22,6 +22,7 @@ import (
 	"github.com/hashicorp/go-plugin/runner"
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/trunkline-mq/trunkline/internal/patience"
@@ -35,6 +36,12 @@ const (
 	socketPathBytesMax = 107                 // size of a path in sockaddr_un
 	socketNameBytes    = len("/plugin") + 10 // longest name from os.CreateTemp
 )
+
+// startNotices is how often the wait for a plugin is logged within Options.StartTimeout.
+const startNotices = 20
+
+// unhurried lifts gRPC's limit of 20 s for a new connection, because the host has its own limits.
+var unhurried = grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: 24 * time.Hour})
 
 // launch starts a process and returns it connected and identified. On error the process has ended.
 func (s *Supervisor) launch(ctx context.Context, number uint64) (*Instance, error) {
@@ -68,7 +75,10 @@ func (s *Supervisor) launch(ctx context.Context, number uint64) (*Instance, erro
 
 	ctx, cancel := patience.WithTimeout(ctx, proc.pid, s.opt.StartTimeout, ErrStartTimeout)
 	defer cancel()
+	stopNotices := patience.Announce(s.log, s.opt.StartTimeout/startNotices, "waiting for a plugin to start",
+		"kind", s.spec.Kind, "name", s.spec.Name, "limit", s.opt.StartTimeout.String())
 	err = connect(ctx, inst, s.spec)
+	stopNotices()
 	if cerr := closeAll(files); err == nil && cerr != nil {
 		err = fmt.Errorf("%w: %w", ErrSpec, cerr)
 	}
@@ -152,6 +162,7 @@ func handshakeAndDial(ctx context.Context, inst *Instance) error {
 func dialHeart(addr net.Addr) (*grpc.ClientConn, error) {
 	conn, err := grpc.NewClient("passthrough:///plugin",
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		unhurried,
 		grpc.WithStaticStreamWindowSize(handshake.WindowBytes), // otherwise each answer causes a ping that measures the link
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			var d net.Dialer
@@ -206,6 +217,7 @@ func (s *Supervisor) clientConfig(proc *process, sockDir string) *plugin.ClientC
 		SyncStdout:       proc.lines,
 		SyncStderr:       proc.lines,
 		GRPCDialOptions: []grpc.DialOption{
+			unhurried,
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(handshake.MessageBytesMax), grpc.MaxCallSendMsgSize(handshake.MessageBytesMax)),
 			grpc.WithStaticStreamWindowSize(handshake.WindowBytes), grpc.WithStaticConnWindowSize(handshake.WindowBytes),
 		},

@@ -49,6 +49,9 @@ func childMain(mode string, args []string) {
 	switch mode {
 	case "probe":
 		sdk.Serve(serve)
+	case "held": // starts when the test closes the inherited pipe
+		_, _ = io.ReadAll(os.NewFile(3, "inherited"))
+		sdk.Serve(serve)
 	case "other":
 		serve.Name = "other"
 		sdk.Serve(serve)
