@@ -111,7 +111,7 @@ var tierLine = regexp.MustCompile(`^(TRUNKLINE_TIER_URL=\S+) (bin/trunkline-serv
 var clusterLine = regexp.MustCompile(`(?m)^\$ (bin/trunkline cluster (up|drain)|kill )`)
 
 // downloadLine is a command that needs a package registry.
-var downloadLine = regexp.MustCompile(`(?m)^\$ (go mod tidy|\S*pip install)`)
+var downloadLine = regexp.MustCompile(`(?m)^\$ (go get|\S*pip install)`)
 
 // usesKafka reports whether a block needs the port for Kafka's clients.
 func usesKafka(b manual.Block) bool {
@@ -210,6 +210,12 @@ func prepare(t *testing.T, page, home string) (*harness.Server, *harness.Console
 	}
 	s := harness.StartOn(t, filepath.Join(home, "trunkline"), args...)
 	console := newConsole(t, s.Client)
+	if strings.Contains(read(t, page), "$ go get ") {
+		for _, variable := range manual.PrivateModule(t, root) {
+			name, value, _ := strings.Cut(variable, "=")
+			console.Set(name, value)
+		}
+	}
 	if bridge >= 0 {
 		console.Set("NATS", natsURL)
 		harness.Eventually(t, "the bridge of the example runs", func() bool {
