@@ -59,7 +59,7 @@ func name() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,23
 type Plugin struct {
 	Kind, Name  string
 	Checkout    string // of Trunkline, absolute; empty: Go downloads the module
-	Version     string // of Trunkline's module; empty: unknown, and a checkout is needed
+	Version     string // of Trunkline's module; empty: the first build selects the latest version
 	Lang        string // empty: Go
 	Interpreter string // for the first line of a script; empty: DefaultInterpreter
 }
@@ -139,11 +139,15 @@ func (p *Plugin) files() ([]file, error) {
 
 // fill puts the plugin's own words into a text.
 func (p *Plugin) fill(text string) string {
-	replace, version := "", cmp.Or(p.Version, "v0.0.0")
-	if p.Checkout != "" {
-		replace = fmt.Sprintf("\nreplace github.com/trunkline-mq/trunkline => %s\n", modPath(p.Checkout))
+	const module = "github.com/trunkline-mq/trunkline"
+	require := ""
+	if p.Version != "" || p.Checkout != "" {
+		require = fmt.Sprintf("\nrequire %s %s\n", module, cmp.Or(p.Version, "v0.0.0"))
 	}
-	return strings.NewReplacer("@KIND@", p.Kind, "@NAME@", p.Name, "@REPLACE@\n", replace, "@USE@", p.use(), "@VERSION@", version).Replace(text)
+	if p.Checkout != "" {
+		require += fmt.Sprintf("\nreplace %s => %s\n", module, modPath(p.Checkout))
+	}
+	return strings.NewReplacer("@KIND@", p.Kind, "@NAME@", p.Name, "@REQUIRE@\n", require, "@USE@", p.use()).Replace(text)
 }
 
 // use says how to use the plugin after its installation.

@@ -21,7 +21,7 @@ func TestSkeletonContainsPluginName(t *testing.T) {
 			for _, name := range files {
 				text, err := os.ReadFile(filepath.Join(dir, name))
 				if err != nil || strings.Contains(string(text), "@NAME@") || strings.Contains(string(text), "@KIND@") ||
-					strings.Contains(string(text), "@REPLACE@") || strings.Contains(string(text), "@USE@") {
+					strings.Contains(string(text), "@REQUIRE@") || strings.Contains(string(text), "@USE@") {
 					t.Errorf("%s/%s: %v\n%s", kind, name, err, text)
 				}
 				if name == "main.go" && !strings.Contains(string(text), `= "my-own_1"`) {
@@ -38,6 +38,13 @@ func TestSkeletonContainsPluginName(t *testing.T) {
 				t.Errorf("a second time: %v", err)
 			}
 		}
+	}
+}
+
+func TestSkeletonWithoutVersionOrCheckoutRequiresNothing(t *testing.T) {
+	p := Plugin{Kind: "storage", Name: "mine"}
+	if got, want := p.fill(goMod), "module example.org/trunkline-plugin-storage-mine\n\ngo 1.26.0\n"; got != want {
+		t.Errorf("go.mod is %q, want %q", got, want)
 	}
 }
 

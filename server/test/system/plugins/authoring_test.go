@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 )
 
 // page is where authors begin.
@@ -33,14 +34,11 @@ func TestAuthoringGuideWorksAsWritten(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkout, err := filepath.Abs(root)
-	if err != nil {
-		t.Fatal(err)
-	}
 	a := &author{t: t, dir: t.TempDir()}
 	address := harness.FreeAddress(t)
-	a.env = append(os.Environ(), "TRUNKLINE="+checkout, "PATH="+filepath.Dir(harness.Binary("trunkline"))+":"+os.Getenv("PATH"),
+	a.env = append(os.Environ(), "PATH="+filepath.Dir(harness.Binary("trunkline"))+":"+os.Getenv("PATH"),
 		"TRUNKLINE_URL="+address, "TRUNKLINE_LISTEN="+address, "TRUNKLINE_HTTP=-", "TRUNKLINE_DATA="+t.TempDir(), "GORACE=atexit_sleep_ms=0")
+	a.env = append(a.env, manual.PrivateModule(t, root)...)
 	commands := 0
 	for _, m := range fence.FindAllStringSubmatch(string(text), -1) {
 		kind, name, body := m[1], m[2], m[3]
