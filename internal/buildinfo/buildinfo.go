@@ -51,7 +51,7 @@ func version(linked string, info *debug.BuildInfo) string {
 		return linked
 	}
 	if installed := module(info); installed != "" && !pseudo.MatchString(installed) {
-		return installed
+		return strings.TrimPrefix(installed, "v") // as in the file VERSION
 	}
 	text := strings.TrimSpace(number)
 	rev, changed := commit(info)

@@ -14,7 +14,7 @@ func TestVersion(t *testing.T) {
 		want                                     string
 	}{
 		{"linker", "v1.2.3-5-g822e956", "v1.2.4-0.20261218183747-822e956abcde", rev, "true", "v1.2.3-5-g822e956"},
-		{"go install of a release", "", "v1.2.3", "", "", "v1.2.3"},
+		{"go install of a release", "", "v1.2.3", "", "", "1.2.3"},
 		{"go install of a commit", "", "v0.0.0-20261218183747-822e956abcde", "", "", own + "+822e956abcde"},
 		{"checkout", "", "v0.0.0-20261218183747-822e956abcde", rev, "false", own + "+822e956abcde"},
 		{"checkout behind a tag", "", "v1.2.4-0.20261218183747-822e956abcde", rev, "false", own + "+822e956abcde"},
