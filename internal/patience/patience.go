@@ -7,7 +7,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"log/slog"
+	"math"
 	"os"
 	"runtime"
 	"strconv"
@@ -60,21 +60,20 @@ func WithTimeout(ctx context.Context, pid func() int, limit time.Duration, cause
 	return ctx, func() { cancel(nil); waiter.Wait() }
 }
 
-// Announce logs a message at intervals, with the time waited so far, until the caller calls stop.
-func Announce(log *slog.Logger, every time.Duration, msg string, args ...any) (stop func()) {
-	begin, done := time.Now(), make(chan struct{})
-	var announcer sync.WaitGroup
-	announcer.Go(func() {
-		for {
-			select {
-			case <-time.After(every):
-				log.With(args...).Info(msg, "waited", time.Since(begin).Round(time.Second).String())
-			case <-done:
-				return
-			}
-		}
-	})
-	return func() { close(done); announcer.Wait() }
+const (
+	// usualStart is the time within which a program starts, unless the machine is slow.
+	usualStart = 2 * time.Second
+	// stretchMax keeps the wait for a process that hangs bounded.
+	stretchMax = 30
+)
+
+// Stretch returns the time limit for a process that has needed a given time to start. The limit grows in proportion if the
+// start was slow. This covers what Wait cannot detect, such as an emulated CPU or a slow disk.
+func Stretch(limit, start time.Duration) time.Duration {
+	if start <= usualStart || limit > math.MaxInt64/(stretchMax+1) {
+		return limit
+	}
+	return time.Duration(float64(limit) * min(float64(start)/float64(usualStart), stretchMax))
 }
 
 // usage is the state of all threads of a process.

@@ -41,3 +41,13 @@ func TestWaitEndsUnlessTheProcessIsStarved(t *testing.T) {
 		})
 	}
 }
+
+func TestStretchFollowsSlowStartUpToABound(t *testing.T) {
+	for start, want := range map[time.Duration]time.Duration{
+		0: time.Second, 2 * time.Second: time.Second, 7 * time.Second: 3500 * time.Millisecond, time.Hour: 30 * time.Second,
+	} {
+		if got := Stretch(time.Second, start); got != want {
+			t.Errorf("after a start of %v, the limit is %v", start, got)
+		}
+	}
+}

@@ -52,8 +52,9 @@ type Spec struct {
 	Overlap bool
 }
 
-// Options configure the supervision. A zero field means its default. StartTimeout and HeartbeatTimeout do not include
-// the time in which the plugin or the host waits for a processor.
+// Options configure the supervision. A zero field means its default. The three timeouts do not include the time in
+// which the plugin or the host waits for a processor. If a process needs more than 2 s to start, its HeartbeatTimeout and
+// ShutdownTimeout grow in proportion, up to 30 times. During the first OnUp, a plugin may be silent for StartTimeout.
 type Options struct {
 	// StartTimeout is the time limit from the start to the first successful health check, without OnUp. The default is
 	// 2 minutes, because an emulated machine or a slow disk can take that long to load a program. The host logs the wait

@@ -292,7 +292,7 @@ func TestAdoptionEndsWhenThePluginHangs(t *testing.T) {
 		<-ctx.Done()
 		return context.Cause(ctx)
 	}
-	opt := Options{HeartbeatEvery: 50 * time.Millisecond, HeartbeatTimeout: 200 * time.Millisecond}
+	opt := Options{StartTimeout: 2 * time.Second, HeartbeatEvery: 50 * time.Millisecond, HeartbeatTimeout: 200 * time.Millisecond}
 	if err := record(spec, opt).Start(t.Context()); !errors.Is(err, ErrHung) {
 		t.Fatalf("start says %v", err)
 	}

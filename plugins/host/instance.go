@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-plugin"
@@ -32,6 +33,9 @@ type Instance struct {
 	stop    context.CancelFunc
 	wg      sync.WaitGroup // the goroutines of watch
 
+	startTime time.Duration // time from the start of the process to its first health check
+	grace     atomic.Int64  // Options.StartTimeout until a supervisor's first instance is ready, and otherwise 0
+
 	mu     sync.Mutex
 	reason error // why the process is being killed or has ended; set before doomed is closed
 }
@@ -44,6 +48,15 @@ func (i *Instance) SocketDir() string { return i.proc.sockDir }
 
 // PID returns the process id. Another process may get it after Done is closed.
 func (i *Instance) PID() int { return i.proc.cmd.Process.Pid }
+
+// StartTime returns how long the process has needed to start, without OnUp.
+func (i *Instance) StartTime() time.Duration { return i.startTime }
+
+// Limit returns the time limit for a call whose limit is usual on a fast machine. It is longer if the process was slow to
+// start. During the first OnUp of a supervisor it is at least Options.StartTimeout, because Start does not retry.
+func (i *Instance) Limit(usual time.Duration) time.Duration {
+	return max(patience.Stretch(usual, i.startTime), time.Duration(i.grace.Load()))
+}
 
 // Number returns the number of this instance. A supervisor numbers its instances from 1.
 func (i *Instance) Number() uint64 { return i.number }
@@ -98,7 +111,7 @@ func (i *Instance) watch(opt Options) {
 
 func (i *Instance) beat(ctx context.Context, opt Options) {
 	tick := backoff.NextTick(opt.HeartbeatEvery)
-	misses := 0
+	misses, answered := 0, time.Now()
 	for {
 		select {
 		case <-ctx.Done():
@@ -106,15 +119,17 @@ func (i *Instance) beat(ctx context.Context, opt Options) {
 		case <-tick:
 		}
 		tick = backoff.NextTick(opt.HeartbeatEvery) // first, so that no pause follows a timeout
-		err := i.ping(ctx, opt.HeartbeatTimeout)
+		err := i.ping(ctx, patience.Stretch(opt.HeartbeatTimeout, i.startTime))
 		switch {
 		case ctx.Err() != nil:
 			return
 		case err == nil:
-			misses = 0
+			misses, answered = 0, time.Now()
 			continue
 		}
-		if misses++; misses >= opt.HeartbeatMisses {
+		misses++
+		inGrace := errors.Is(err, context.DeadlineExceeded) && time.Since(answered) < time.Duration(i.grace.Load())
+		if misses >= opt.HeartbeatMisses && !inGrace {
 			i.Kill(fmt.Errorf("%w: %d in a row, the last: %w", ErrHung, misses, err))
 			return
 		}
@@ -169,7 +184,8 @@ func (i *Instance) identify(ctx context.Context, spec Spec) error {
 // shutdown asks the process to exit, kills it after the timeout, and waits for its end.
 func (i *Instance) shutdown(timeout time.Duration) {
 	i.stop() // no more heartbeats: a plugin that is closing its store does not answer them
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	timeout = i.Limit(timeout)
+	ctx, cancel := patience.WithTimeout(context.Background(), i.PID, timeout, context.DeadlineExceeded)
 	defer cancel()
 	// The plugin's server stops before it can answer, so the error is ignored.
 	_ = i.conn.Invoke(ctx, handshake.ShutdownMethod, &emptypb.Empty{}, &emptypb.Empty{})

@@ -75,10 +75,11 @@ func (s *Supervisor) launch(ctx context.Context, number uint64) (*Instance, erro
 
 	ctx, cancel := patience.WithTimeout(ctx, proc.pid, s.opt.StartTimeout, ErrStartTimeout)
 	defer cancel()
-	stopNotices := patience.Announce(s.log, s.opt.StartTimeout/startNotices, "waiting for a plugin to start",
-		"kind", s.spec.Kind, "name", s.spec.Name, "limit", s.opt.StartTimeout.String())
+	ctx, stopWatching := s.watchStart(ctx)
+	begin := s.now()
 	err = connect(ctx, inst, s.spec)
-	stopNotices()
+	inst.startTime = s.now().Sub(begin)
+	stopWatching()
 	if cerr := closeAll(files); err == nil && cerr != nil {
 		err = fmt.Errorf("%w: %w", ErrSpec, cerr)
 	}
@@ -89,6 +90,28 @@ func (s *Supervisor) launch(ctx context.Context, number uint64) (*Instance, erro
 		return nil, s.discard(inst, err)
 	}
 	return inst, nil
+}
+
+// watchStart logs the wait for a slow start until stop is called. After the first log line, a reload ends the returned context.
+func (s *Supervisor) watchStart(ctx context.Context) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	begin := time.Now()
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		var impatient <-chan struct{}
+		for ctx.Err() == nil {
+			select {
+			case <-time.After(s.opt.StartTimeout / startNotices):
+				impatient = s.impatient
+				s.log.Info("waiting for a plugin to start", "kind", s.spec.Kind, "name", s.spec.Name,
+					"waited", time.Since(begin).Round(time.Second).String(), "limit", s.opt.StartTimeout.String())
+			case <-impatient:
+				cancel(ErrReloaded)
+			case <-ctx.Done():
+			}
+		}
+	})
+	return ctx, func() { cancel(nil); watcher.Wait() }
 }
 
 // discard ends an instance that did not become ready, and returns the reason as a *StartError.

@@ -2,10 +2,17 @@ package host
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"log/slog"
 	"os"
+	"path/filepath"
+	"sync"
+	"syscall"
 	"testing"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 )
 
 // onLine is a log that calls a function for each line that contains a text.
@@ -35,4 +42,84 @@ func TestStartWaitsForSlowPluginAndLogsIt(t *testing.T) {
 	spec.Files = func() ([]*os.File, error) { return []*os.File{held}, nil }
 	log := onLine{`"waiting for a plugin to start" kind=partitioner name=probe`, func() { _ = release.Close() }}
 	start(t, spec, Options{StartTimeout: 10 * time.Second, Logger: slog.New(slog.NewTextHandler(log, nil))})
+}
+
+// stall stops the process for 400 ms, and returns why it was killed meanwhile, or nil.
+func stall(inst *Instance) error {
+	if err := testenv.Signal(inst.PID(), syscall.SIGSTOP); err != nil {
+		return err
+	}
+	select {
+	case <-inst.doomed:
+		return inst.cause()
+	case <-time.After(400 * time.Millisecond):
+		return syscall.Kill(inst.PID(), syscall.SIGCONT)
+	}
+}
+
+func TestFirstAdoptionOutlastsMissedHeartbeats(t *testing.T) {
+	t.Parallel()
+	spec := specOf("probe", shortDir(t))
+	spec.OnUp = func(_ context.Context, inst *Instance) error {
+		if limit := inst.Limit(time.Second); limit < time.Minute {
+			t.Errorf("a first call has only %v", limit)
+		}
+		if err := stall(inst); err != nil {
+			return err
+		}
+		_, err := inst.health(t.Context())
+		return err
+	}
+	r := start(t, spec, Options{HeartbeatEvery: time.Millisecond, HeartbeatTimeout: 150 * time.Millisecond})
+	if limit := r.latest().Limit(time.Second); limit >= time.Minute {
+		t.Errorf("a later call has %v", limit)
+	}
+}
+
+func TestSlowStartStretchesHeartbeatAndShutdown(t *testing.T) {
+	t.Parallel()
+	marker := filepath.Join(t.TempDir(), "closed")
+	const limit = 150 * time.Millisecond
+	r := record(specOf("probe", shortDir(t), marker), Options{HeartbeatEvery: time.Millisecond, HeartbeatTimeout: limit, ShutdownTimeout: limit})
+	var clock time.Time
+	r.now = func() time.Time {
+		clock = clock.Add(time.Minute)
+		return clock
+	}
+	if err := r.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	r.run(t)
+	inst := r.latest()
+	if err := stall(inst); err != nil {
+		t.Fatal(err)
+	}
+	if err := testenv.Signal(inst.PID(), syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	var stopping sync.WaitGroup
+	stopping.Go(r.stop)
+	err := stall(inst)
+	stopping.Wait()
+	if _, closeErr := os.Stat(marker); err != nil || closeErr != nil {
+		t.Errorf("the plugin was not closed: %v, %v", err, closeErr)
+	}
+}
+
+func TestReloadAbandonsStartThatHangs(t *testing.T) {
+	t.Parallel()
+	held, release, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer release.Close()
+	spec := specOf("held", shortDir(t))
+	spec.Files = func() ([]*os.File, error) { return []*os.File{held}, nil }
+	r := record(spec, Options{StartTimeout: 10 * time.Second})
+	var reload sync.WaitGroup
+	defer reload.Wait()
+	reload.Go(func() { _ = r.Reload(t.Context()) }) // it fails, because the supervisor never runs
+	if err := r.Start(t.Context()); !errors.Is(err, ErrReloaded) {
+		t.Errorf("start: %v", err)
+	}
 }

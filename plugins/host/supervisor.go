@@ -20,12 +20,14 @@ const settled = time.Minute
 
 // Supervisor keeps one plugin running. Call Start once, then Run, which also stops the plugin.
 type Supervisor struct {
-	spec     Spec
-	opt      Options
-	log      *slog.Logger
-	versions []int             // of the plugin protocol; immutable
-	reloads  chan chan<- error // requests for a reload; Run sends the result to the received channel
-	over     chan struct{}     // closed when Run has returned or Start has failed
+	spec      Spec
+	opt       Options
+	log       *slog.Logger
+	now       func() time.Time  // measures the starts
+	versions  []int             // of the plugin protocol; immutable
+	reloads   chan chan<- error // requests for a reload; Run sends the result to the received channel
+	impatient chan struct{}     // a reload sends to it to end a start that is overdue
+	over      chan struct{}     // closed when Run has returned or Start has failed
 
 	// Owned by Start, then by Run.
 	starter *starter
@@ -46,8 +48,8 @@ type Supervisor struct {
 func New(spec Spec, opt Options) *Supervisor {
 	opt = opt.withDefaults()
 	return &Supervisor{
-		spec: spec, opt: opt, log: opt.Logger, versions: handshake.Versions(),
-		reloads: make(chan chan<- error), over: make(chan struct{}),
+		spec: spec, opt: opt, log: opt.Logger, now: time.Now, versions: handshake.Versions(),
+		reloads: make(chan chan<- error), impatient: make(chan struct{}), over: make(chan struct{}),
 		status: Status{Kind: spec.Kind, Name: spec.Name, State: StateStopped, Since: time.Now()},
 	}
 }
@@ -138,6 +140,10 @@ func (s *Supervisor) raise(ctx context.Context, started func(*Instance)) (*Insta
 		return nil, err
 	}
 	started(inst)
+	if s.number == 1 {
+		inst.grace.Store(int64(s.opt.StartTimeout))
+		defer inst.grace.Store(0)
+	}
 	inst.watch(s.opt)
 	if err := s.adopt(ctx, inst); err != nil {
 		return nil, s.discard(inst, err)
@@ -273,12 +279,15 @@ func (s *Supervisor) Run(ctx context.Context) error {
 // Reload replaces the process and returns when the new one is ready. If the plugin may overlap, or if its executable is
 // refused, the running process stays until the new one is ready. Otherwise it is stopped first, and a failed start is
 // retried as after a crash. If the plugin waits for a restart or was stopped by the breaker, Reload starts it at once.
+// A start that has taken more than a twentieth of Options.StartTimeout is abandoned, because it may hang.
 //
 // ctx ends the wait but not the reload. Reload returns ErrStopped if the supervisor is not running.
 func (s *Supervisor) Reload(ctx context.Context) error {
 	answer := make(chan error, 1)
 	select {
 	case s.reloads <- answer:
+	case s.impatient <- struct{}{}:
+		return s.Reload(ctx)
 	case <-s.over:
 		return ErrStopped
 	case <-ctx.Done():

@@ -18,8 +18,8 @@ import (
 	metadatapb "github.com/trunkline-mq/trunkline/protocol/pluginpb/metadata/v1"
 )
 
-// callTimeout bounds every call but the life of a watch, which is bounded until it is established, and List.
-const callTimeout = 2 * time.Second
+// CallTimeout bounds every call but the life of a watch, which is bounded until it is established, and List.
+const CallTimeout = 2 * time.Second
 
 // listFactor is how much longer than other calls List may take, and a watch to be established: a store that is not
 // the broker's own may have to read everything first.
@@ -50,7 +50,7 @@ type Client struct {
 var _ metadata.Store = (*Client)(nil)
 
 // NewClient returns a client over cc, which stays the caller's. Its calls end after two seconds, lists after ten.
-func NewClient(cc grpc.ClientConnInterface) *Client { return NewClientTimeout(cc, callTimeout) }
+func NewClient(cc grpc.ClientConnInterface) *Client { return NewClientTimeout(cc, CallTimeout) }
 
 // NewClientTimeout is NewClient with another bound for each call; List has five times as long.
 func NewClientTimeout(cc grpc.ClientConnInterface, timeout time.Duration) *Client {

@@ -17,7 +17,7 @@ func NewVotingClient(cc grpc.ClientConnInterface) metadata.Voting {
 type votingClient struct{ rpc metadatapb.VotingClient }
 
 func (c votingClient) Voters(ctx context.Context, roster metadata.Roster) (voters []metadata.Voter, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	resp, err := c.rpc.Voters(ctx, &metadatapb.VotersRequest{Cluster: roster.Cluster, Broker: roster.Self, Removed: roster.Removed})
 	if err != nil {

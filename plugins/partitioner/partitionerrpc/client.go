@@ -37,6 +37,7 @@ var (
 type Client struct {
 	rpc     partitionerpb.PartitionerClient
 	timeout time.Duration
+	limit   func(usual time.Duration) time.Duration
 	assign  *assigner
 }
 
@@ -44,12 +45,18 @@ var _ partitioner.Partitioner = (*Client)(nil)
 
 // NewClient returns a client over cc, which stays the caller's. Close ends it.
 func NewClient(cc grpc.ClientConnInterface) *Client {
-	return &Client{rpc: partitionerpb.NewPartitionerClient(cc), timeout: callTimeout, assign: newAssigner()}
+	return NewPacedClient(cc, func(usual time.Duration) time.Duration { return usual })
+}
+
+// NewPacedClient is NewClient with deadlines that suit the speed of the machine. For each Describe and Plan, limit receives
+// the usual time limit, and returns the limit to use. host.Instance.Limit is such a function.
+func NewPacedClient(cc grpc.ClientConnInterface, limit func(usual time.Duration) time.Duration) *Client {
+	return &Client{rpc: partitionerpb.NewPartitionerClient(cc), timeout: callTimeout, limit: limit, assign: newAssigner()}
 }
 
 // Describe returns the plugin's description.
 func (c *Client) Describe(ctx context.Context) (partitioner.Description, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.limit(c.timeout))
 	defer cancel()
 	resp, err := c.rpc.Describe(ctx, &partitionerpb.DescribeRequest{})
 	if err != nil {
@@ -63,7 +70,7 @@ func (c *Client) Describe(ctx context.Context) (partitioner.Description, error) 
 
 // Plan asks for a topic's plan. Whether this version can evaluate it is for the caller to find out.
 func (c *Client) Plan(ctx context.Context, r partitioner.PlanRequest) (partition.Plan, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.limit(c.timeout))
 	defer cancel()
 	resp, err := c.rpc.Plan(ctx, &partitionerpb.PlanRequest{Topic: r.Topic, Partitions: r.Partitions})
 	if err != nil {

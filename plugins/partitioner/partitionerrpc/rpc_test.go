@@ -95,7 +95,11 @@ func TestInvalidResponsesAreDetected(t *testing.T) {
 
 func TestErrorsKeepTheirIdentity(t *testing.T) {
 	gone := func(c *Client, stop func()) *Client { stop(); return c }
-	short := func(c *Client, _ func()) *Client { c.timeout = 30 * time.Millisecond; return c }
+	short := func(c *Client, _ func()) *Client {
+		c.timeout = time.Hour
+		c.limit = func(time.Duration) time.Duration { return 30 * time.Millisecond }
+		return c
+	}
 	plain := func(c *Client, _ func()) *Client { return c }
 	for _, tc := range []struct {
 		name string

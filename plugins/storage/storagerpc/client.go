@@ -62,6 +62,13 @@ func NewProcessClient(cc grpc.ClientConnInterface, sock *Socket, pid func() int)
 	return &client{rpc: storagepb.NewStorageClient(cc), sock: sock, deadlineOf: deadlineOf, pid: pid}
 }
 
+// NewPacedClient is NewProcessClient with deadlines that suit the speed of the machine. For each call, limit receives the
+// usual time limit, and returns the limit to use. host.Instance.Limit is such a function.
+func NewPacedClient(cc grpc.ClientConnInterface, sock *Socket, pid func() int, limit func(usual time.Duration) time.Duration) storage.Plugin {
+	paced := func(method string) time.Duration { return limit(deadlineOf(method)) }
+	return &client{rpc: storagepb.NewStorageClient(cc), sock: sock, deadlineOf: paced, pid: pid}
+}
+
 // withDeadline limits a call.
 func (c *client) withDeadline(ctx context.Context, method string) (context.Context, func()) {
 	if c.pid == nil {

@@ -269,6 +269,13 @@ func TestCallsEndAtTheirOwnDeadline(t *testing.T) {
 	}
 }
 
+func TestPacedClientUsesTheGivenLimit(t *testing.T) {
+	c := NewPacedClient(nil, nil, nil, func(usual time.Duration) time.Duration { return 3 * usual }).(*client)
+	if got := c.deadlineOf(methodDescribe); got != 3*deadlineOf(methodDescribe) {
+		t.Errorf("the limit is %v", got)
+	}
+}
+
 func TestDeadlinesAreFinite(t *testing.T) {
 	for _, m := range []string{methodDescribe, methodRoll, methodLocate, methodNote, methodClose, methodDelete, methodExpire, methodTrim} {
 		if d := deadlineOf(m); d <= 0 || d > 10*time.Second {

@@ -70,6 +70,7 @@ type Instance struct {
 
 	Executable *host.Executable // of a third party's plugin
 	SocketDir  string
+	StartTime  time.Duration // time that the process has needed to start
 	PID        func() int
 	Kill       func(reason error) // does not wait; the supervisor starts a successor
 }

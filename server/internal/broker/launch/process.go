@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/patience"
 	"github.com/trunkline-mq/trunkline/plugins/auth/authrpc"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/bridge/bridgerpc"
@@ -137,15 +138,16 @@ func (c *child) closeSocket() {
 }
 
 func (c *child) up(ctx context.Context, process *host.Instance) error {
-	inst := &Instance{Executable: process.Executable(), SocketDir: process.SocketDir(), PID: process.PID, Kill: process.Kill}
+	inst := &Instance{Executable: process.Executable(), SocketDir: process.SocketDir(), StartTime: process.StartTime(), PID: process.PID, Kill: process.Kill}
 	switch conn := process.Conn(); c.spec.Kind {
 	case KindStorage:
-		inst.Storage = storagerpc.NewProcessClient(conn, c.socket, process.PID)
+		inst.Storage = storagerpc.NewPacedClient(conn, c.socket, process.PID, process.Limit)
 	case KindMetadata:
-		inst.Metadata = metadatarpc.NewClient(conn)
+		// The first calls need no longer limit, because they are repeated, and their errors explain what the start waits for.
+		inst.Metadata = metadatarpc.NewClientTimeout(conn, patience.Stretch(metadatarpc.CallTimeout, inst.StartTime))
 		inst.Voting = metadatarpc.NewVotingClient(conn)
 	case KindPartitioner:
-		inst.Partitioner = partitionerrpc.NewClient(conn)
+		inst.Partitioner = partitionerrpc.NewPacedClient(conn, process.Limit)
 	case KindObjects:
 		client, err := objectsrpc.NewClient(conn, process.SocketDir())
 		if err != nil {

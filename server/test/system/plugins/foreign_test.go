@@ -89,7 +89,7 @@ func TestUnusableExecutablesAreReported(t *testing.T) {
 		"plain": "execute permission", "changed": "its sha256 is not the one it is pinned to", "alias": "process is another plugin: it is partitioner prefix",
 		"config": `separator "xx" is not one byte long`, "typo": "unknown field", "garbage": `the plugin printed "hello, world" first`,
 		"version": "the plugin speaks version 99, this host speaks 1", "crash": "exit status 7 (its last output: the flux capacitor is missing)",
-		"hang": "no working connection in time", "elsewhere": "not in its socket directory", "nothing": "exec format error",
+		"elsewhere": "not in its socket directory", "nothing": "exec format error",
 	}
 	if err := os.Remove(sound("absent").path); err != nil {
 		t.Fatal(err)
@@ -113,7 +113,7 @@ func TestUnusableExecutablesAreReported(t *testing.T) {
 	shelf.put("partitioner", "typo", built("prefix"), `{seperator: x}`)
 	for name, script := range map[string]string{
 		"garbage": "echo hello, world; exec sleep 600", "version": "echo '1|99|unix|/nowhere/plugin1|grpc|'; exec sleep 600",
-		"crash": "echo the flux capacitor is missing >&2; exit 7", "hang": "exec sleep 600",
+		"crash":     "echo the flux capacitor is missing >&2; exit 7",
 		"elsewhere": "echo '1|1|unix|/nowhere/plugin1|grpc|'; exec sleep 600",
 	} {
 		shelf.putText("partitioner", name, "#!/bin/sh\n"+script+"\n", "")

@@ -126,7 +126,6 @@ func TestServerReportsWhyMetadataIsUnavailable(t *testing.T) {
 		"garbage":  {func(e *entry) { e.write(t, "#!/bin/sh\necho hello, world; exec sleep 600\n") }, `the plugin printed "hello, world" first`},
 		"version":  {func(e *entry) { e.write(t, "#!/bin/sh\necho '1|99|unix|/nowhere/x|grpc|'; exec sleep 600\n") }, "the plugin speaks version 99"},
 		"crash":    {func(e *entry) { e.write(t, "#!/bin/sh\necho out of flux >&2; exit 7\n") }, "out of flux"},
-		"hang":     {func(e *entry) { e.write(t, "#!/bin/sh\nexec sleep 600\n") }, "no working connection in time"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
