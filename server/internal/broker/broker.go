@@ -157,7 +157,7 @@ func (b *Broker) closeTopics() {
 		b.peers.cluster.Replicas().Close()
 	}
 	topics := b.topics.clear()
-	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+	ctx, cancel := b.plugins.source.WithStoreTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	var logs sync.WaitGroup
 	for _, t := range topics {
@@ -190,6 +190,9 @@ func (b *Broker) Ready() error {
 
 // CheckRoom returns an error unless the default store has its reserve, and room for records.
 func (b *Broker) CheckRoom(ctx context.Context) error { return b.pool.CheckRoom(ctx) }
+
+// Stretch returns a time limit that suits the speed of the machine.
+func (b *Broker) Stretch(usual time.Duration) time.Duration { return b.pool.Stretch(usual) }
 
 // ID returns the number of this broker in its cluster, or catalog.NoBroker.
 func (b *Broker) ID() int32 { return b.peers.id() }

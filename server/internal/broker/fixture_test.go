@@ -267,7 +267,12 @@ func (p *fakePlugins) Send(context.Context, []byte) error                       
 func (p *fakePlugins) Receive(context.Context) error                             { return nil }
 func (p *fakePlugins) Metadata(context.Context) (metadata.Store, error)          { return p.store, nil }
 func (p *fakePlugins) Engine(context.Context, string) (pluginpool.Engine, error) { return p, nil }
-func (p *fakePlugins) RunningEngine(string) (pluginpool.Engine, error)           { return p, nil }
+func (p *fakePlugins) WithStoreTimeout(ctx context.Context, usual time.Duration) (context.Context, func()) {
+	return context.WithTimeout(ctx, usual)
+}
+
+func (p *fakePlugins) Stretch(usual time.Duration) time.Duration       { return usual }
+func (p *fakePlugins) RunningEngine(string) (pluginpool.Engine, error) { return p, nil }
 
 func (p *fakePlugins) Plan(_ context.Context, _, by string, partitions int32) (partition.Plan, *pluginpool.Process, error) {
 	return partition.Plan{Kind: by, Partitions: partitions}, nil, nil

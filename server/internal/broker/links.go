@@ -101,7 +101,7 @@ func (ls *Links) derive(set *setting.Topic, meta *catalog.Topic) {
 func (ls *Links) Load(ctx context.Context, store metadata.Store) (metadata.Revision, error) {
 	ls.loading.Lock()
 	defer ls.loading.Unlock()
-	short, cancel := context.WithTimeout(ctx, metadataTimeout)
+	short, cancel := ls.metadata.withTimeout(ctx)
 	defer cancel()
 	read, err := catalog.ReadLinks(short, store)
 	if err != nil {

@@ -28,6 +28,8 @@ type pluginSource interface {
 	Engine(ctx context.Context, name string) (pluginpool.Engine, error)
 	RunningEngine(name string) (pluginpool.Engine, error)
 	Plan(ctx context.Context, topic, by string, partitions int32) (partition.Plan, *pluginpool.Process, error)
+	Stretch(usual time.Duration) time.Duration
+	WithStoreTimeout(ctx context.Context, usual time.Duration) (context.Context, func())
 }
 
 // Plugins lists, starts and reloads the plugins of any broker in the cluster.
@@ -217,7 +219,7 @@ func (pl *Plugins) start(ctx context.Context, p request.Plugin) (*storage.Descri
 	return nil, nil
 }
 
-// startWait is how long a broker waits for a partitioner that a topic is to get. A start that hangs fails before.
+// startWait is how long a broker waits for a partitioner that a topic is to get.
 const startWait = 6 * time.Second
 
 // CheckMovable returns why partitions on a store cannot move to other brokers, or nil.

@@ -25,13 +25,18 @@ type topicStore struct {
 
 // connect returns the metadata store. It waits a few seconds for its plugin.
 func (ts *topicStore) connect(ctx context.Context) (metadata.Store, error) {
-	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
+	ctx, cancel := ts.withTimeout(ctx)
 	defer cancel()
 	s, err := ts.pool.Metadata(ctx)
 	if err != nil {
 		return nil, errcode.Wrap(errcode.MetadataUnavailable, err, "the metadata plugin does not answer", "nothing was changed; try again")
 	}
 	return s, nil
+}
+
+// withTimeout limits a few calls to the metadata plugin. The limit is longer on a slow machine.
+func (ts *topicStore) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, ts.pool.Stretch(metadataTimeout))
 }
 
 // read reads the current metadata of a topic.

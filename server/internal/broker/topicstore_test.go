@@ -1,9 +1,13 @@
 package broker
 
 import (
+	"context"
 	"io"
 	"testing"
+	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -26,4 +30,21 @@ func TestUnassignKeepsAssignmentsOfTopicThatMayExist(t *testing.T) {
 			equal(f, "assignments", len(parts), row.assignments)
 		})
 	}
+}
+
+// slowPlugins are the plugins of a machine that is ten times slower than usual.
+type slowPlugins struct{ *fakePlugins }
+
+func (slowPlugins) Stretch(usual time.Duration) time.Duration { return 10 * usual }
+
+func (p slowPlugins) Metadata(ctx context.Context) (metadata.Store, error) {
+	return p.store, backoff.Sleep(ctx, 2*metadataTimeout)
+}
+
+func TestSlowMachineWaitsLongerForTheMetadata(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		ts := &topicStore{pool: slowPlugins{f.source}}
+		_, err := ts.connect(f.Context())
+		f.must(err)
+	})
 }

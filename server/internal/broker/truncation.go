@@ -72,7 +72,7 @@ func (tt *Table) NoteTruncation(topicID string) {
 
 // storeTruncation returns a new leader epoch for an only replica that may have lost the records from end on.
 func (ts *topicStore) storeTruncation(ctx context.Context, t *Topic, name storage.Partition, end record.Offset) (record.Epoch, error) {
-	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
+	ctx, cancel := ts.withTimeout(ctx)
 	defer cancel()
 	if !ts.peers.inCluster() {
 		return ts.advanceEpoch(ctx, name)

@@ -40,7 +40,7 @@ func (us *Users) read(ctx context.Context) (metadata.Store, catalog.Users, error
 	if err != nil {
 		return nil, catalog.Users{}, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
+	ctx, cancel := us.metadata.withTimeout(ctx)
 	defer cancel()
 	users, err := us.cache.Read(ctx, store)
 	return store, users, err
@@ -58,7 +58,7 @@ func (us *Users) load(ctx context.Context) (metadata.Revision, error) {
 	if err != nil {
 		return 0, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
+	ctx, cancel := us.metadata.withTimeout(ctx)
 	defer cancel()
 	users, err := us.cache.Load(ctx, store)
 	return users.Revision, err
@@ -198,5 +198,5 @@ func usersUnavailable(err error) *errcode.Error {
 	if refusal, ok := errors.AsType[*errcode.Error](err); ok {
 		return refusal
 	}
-	return errcode.New(errcode.MetadataUnavailable, "the change may not be stored: "+err.Error(), "check with USER LIST or ACL LIST, then try again")
+	return errcode.Wrap(errcode.MetadataUnavailable, err, "the change may not be stored: "+err.Error(), "check with USER LIST or ACL LIST, then try again")
 }

@@ -308,7 +308,7 @@ const sealRetry = 50 * time.Millisecond
 // seal makes the last copy of the metadata. It retries, because a transaction that the stop has cancelled may still
 // arrive at the store.
 func (n *Node) seal() {
-	ctx, cancel := context.WithTimeout(context.Background(), leaveTime)
+	ctx, cancel := context.WithTimeout(context.Background(), n.broker.Stretch(leaveTime))
 	defer cancel()
 	err := n.copies.Seal(ctx)
 	for err != nil && ctx.Err() == nil {

@@ -52,7 +52,7 @@ const (
 func (n *Node) watchSession(ctx context.Context, s metadata.Session, entry catalog.LiveBroker) {
 	incarnation := n.Self().Incarnation
 	for {
-		short, cancel := context.WithTimeout(ctx, renewTime)
+		short, cancel := context.WithTimeout(ctx, n.broker.Stretch(renewTime))
 		lease, err := s.Renew(short)
 		cancel()
 		pause := retryPause

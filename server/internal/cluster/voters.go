@@ -98,7 +98,7 @@ func (n *Node) checkNoVote(ctx context.Context) error {
 
 // AwaitVote waits a while for this broker's vote, if it should have one, so that a ready broker can stand in for another.
 func (n *Node) AwaitVote(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, voteTime)
+	ctx, cancel := context.WithTimeout(ctx, n.broker.Stretch(voteTime))
 	defer cancel()
 	n.awaitVoters(ctx, n.checkVote)
 }

@@ -95,12 +95,13 @@ func (p *Pool) RetryStart(ctx context.Context, step func(context.Context) error)
 		err := step(ctx)
 		_, conflict := errors.AsType[*metadata.ConflictError](err) // with a late commit of an earlier attempt
 		_, waits := errors.AsType[catalog.WaitError](err)
+		late := errors.Is(err, context.DeadlineExceeded) // for example, the plugin is being restarted
 		switch {
 		case waits:
 			if why == nil || why.Error() != err.Error() {
 				p.log.Warn("startup is waiting", "reason", err)
 			}
-		case err == nil || !Temporary(err) && !conflict:
+		case err == nil || !Temporary(err) && !conflict && !late:
 			return err
 		case time.Since(logged) > remindEvery, time.Since(logged) > changeEvery && err.Error() != loggedText:
 			logged = time.Now()

@@ -2,9 +2,14 @@ package pluginpool
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"log/slog"
 	"testing"
+	"testing/synctest"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/plugins/metadata/metadatarpc"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -41,4 +46,18 @@ func TestOnlyAWriteWithATemporaryErrorIsUnsettled(t *testing.T) {
 			t.Errorf("%s: unsettled is %v", name, got)
 		}
 	}
+}
+
+func TestRetryStartRepeatsAStepOnlyAfterATimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &Pool{log: slog.New(slog.DiscardHandler)}
+		results := []error{fmt.Errorf("wait for the plugin: %w", context.DeadlineExceeded), metadatarpc.ErrBadAnswer}
+		err := p.RetryStart(t.Context(), func(context.Context) (err error) {
+			err, results = results[0], results[1:]
+			return err
+		})
+		if !errors.Is(err, metadatarpc.ErrBadAnswer) {
+			t.Errorf("the start has ended with %v", err)
+		}
+	})
 }

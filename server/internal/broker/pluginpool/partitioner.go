@@ -217,7 +217,7 @@ func (up *partitionerInstance) assign(ctx context.Context, until time.Time, r pa
 	defer close(done)
 	defer time.AfterFunc(lateTime, func() {
 		for seen := int64(-1); seen != up.answers.Load(); {
-			if seen = up.answers.Load(); !patience.Wait(done, up.inst.PID, hangTime) {
+			if seen = up.answers.Load(); !patience.Wait(done, up.inst.PID, patience.Stretch(hangTime, up.inst.StartTime)) {
 				return
 			}
 		}
@@ -245,7 +245,7 @@ func (p *Partitioner) replace(ctx context.Context, first bool) error {
 			return err
 		}
 	}
-	return p.Call(ctx, time.Now().Add(reloadTimeout), func(next *Process) error { return p.pool.opt.Vet(ctx, p.name, nil, next) })
+	return p.Call(ctx, time.Now().Add(p.pool.Stretch(reloadTimeout)), func(next *Process) error { return p.pool.opt.Vet(ctx, p.name, nil, next) })
 }
 
 // planTime limits the wait for a partitioner's start and its plan.
@@ -260,7 +260,7 @@ func (p *Pool) Plan(ctx context.Context, topic, by string, partitions int32) (pl
 		}
 		return plan, nil, fault
 	}
-	err := one.call(ctx, time.Now().Add(planTime), func(up *partitionerInstance) (err error) {
+	err := one.call(ctx, time.Now().Add(p.Stretch(planTime)), func(up *partitionerInstance) (err error) {
 		from = &up.Process
 		plan, err = up.inst.Partitioner.Plan(ctx, partitioner.PlanRequest{Topic: topic, Partitions: partitions})
 		return err

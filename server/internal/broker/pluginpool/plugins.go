@@ -231,7 +231,7 @@ func (p *Pool) Reload(ctx context.Context, kind, name string) *errcode.Error {
 	if !slices.ContainsFunc(p.Plugins(), func(one Plugin) bool { return one.Kind == kind && one.Name == name }) {
 		return Unknown(kind, name)
 	}
-	ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
+	ctx, cancel := context.WithTimeout(ctx, p.Stretch(reloadTimeout))
 	defer cancel()
 	defer p.thirdParty.offer(pluginID{kind, name})()
 	if err := p.reload(ctx, kind, name); err != nil {

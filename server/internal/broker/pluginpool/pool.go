@@ -22,10 +22,12 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/patience"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
@@ -93,7 +95,8 @@ type Pool struct {
 	metadataSup launch.Supervisor // immutable after New
 	metadata    current[metadata.Store]
 	thirdParty  thirdParty
-	optionals   []*optional // immutable after New
+	startTime   atomic.Int64 // how long the newest process of the default store has needed to start
+	optionals   []*optional  // immutable after New
 
 	instance string         // identifies this process to the stores; new at each start
 	files    *logdir.Budget // open files of all stores
@@ -168,6 +171,11 @@ func (p *Pool) Start(ctx context.Context) error {
 		p.spawn(o.run)
 	}
 	return nil
+}
+
+// Stretch returns a time limit that suits the speed of the machine, which the start of the default store shows.
+func (p *Pool) Stretch(usual time.Duration) time.Duration {
+	return patience.Stretch(usual, time.Duration(p.startTime.Load()))
 }
 
 // Close stops the plugins and releases the logs that are still open. Call it once, after Start.

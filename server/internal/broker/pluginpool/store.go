@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
+	"github.com/trunkline-mq/trunkline/internal/patience"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -86,6 +87,19 @@ func (p *Pool) Engine(ctx context.Context, name string) (Engine, error) {
 	return e, nil
 }
 
+// WithStoreTimeout returns a context that ends when the default store has had a time limit. The limit is stretched on a
+// slow machine, and does not include waits for a CPU. The caller must call the function.
+func (p *Pool) WithStoreTimeout(ctx context.Context, usual time.Duration) (context.Context, func()) {
+	s, _ := p.store(catalog.DefaultStore) // it is always known
+	pid := func() int {
+		if inst, ok := s.inst.now(); ok {
+			return inst.PID()
+		}
+		return 0
+	}
+	return patience.WithTimeout(ctx, pid, p.Stretch(usual), context.DeadlineExceeded)
+}
+
 // ErrStarting means that a store is being started.
 var ErrStarting = errors.New("the storage plugin is being started")
 
@@ -126,7 +140,7 @@ func (s *store) get(ctx context.Context) (Engine, error) {
 	if fault := s.startError(nil); fault != nil {
 		return nil, fault
 	}
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.pool.Stretch(storeTimeout))
 	defer cancel()
 	e, err := s.engine.get(ctx)
 	if err != nil {
@@ -154,7 +168,10 @@ func (s *store) newSupervisor() launch.Supervisor {
 	return s.pool.newSupervisor(KindStorage, s.name, launch.Spec{
 		Config: s.config(),
 		OnUp: func(ctx context.Context, inst *launch.Instance) error {
-			ctx, cancel := context.WithTimeout(ctx, adoptTimeout)
+			if s.name == catalog.DefaultStore {
+				s.pool.startTime.Store(int64(inst.StartTime))
+			}
+			ctx, cancel := context.WithTimeout(ctx, s.pool.Stretch(adoptTimeout))
 			defer cancel()
 			return s.connect(ctx, inst)
 		},
@@ -289,7 +306,7 @@ func (p *Pool) CheckRoom(ctx context.Context) error {
 	if !ok {
 		return ErrStarting
 	}
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, p.Stretch(storeTimeout))
 	defer cancel()
 	err := inst.Storage.Room(ctx)
 	if errors.Is(err, storage.ErrFull) {

@@ -58,7 +58,7 @@ func (s *Server) addFirstAdmin(ctx context.Context, a config.Auth, users *access
 		if fault == nil {
 			return nil
 		}
-		if fault.Code != errcode.MetadataUnavailable || s.node == nil {
+		if !isTemporary(fault, s.node != nil) {
 			return fmt.Errorf("auth.admin cannot be added: %s; or start without that option", fault.Text())
 		}
 		s.log.Warn("auth.admin is not added yet; will retry", "err", fault.What) // an ensemble that starts may change its leader
@@ -66,6 +66,11 @@ func (s *Server) addFirstAdmin(ctx context.Context, a config.Auth, users *access
 			return context.Cause(ctx)
 		}
 	}
+}
+
+// isTemporary reports whether a change of users may succeed later. On a standalone server, only a timeout is temporary.
+func isTemporary(fault *errcode.Error, inCluster bool) bool {
+	return fault.Code == errcode.MetadataUnavailable && (inCluster || errors.Is(fault, context.DeadlineExceeded))
 }
 
 // accessWarnings returns what an operator should know about the logins at this server.
