@@ -17,6 +17,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/patience"
 )
 
 // MemberConfig is what the process of a member reads from its standard input, as JSON.
@@ -54,6 +56,7 @@ type member struct {
 	began    time.Time
 	cmd      *exec.Cmd
 	started  atomic.Bool
+	took     atomic.Int64 // time until started was set
 	audited  atomic.Bool
 	disputed atomic.Bool
 	exited   chan struct{}
@@ -108,6 +111,7 @@ func (m *member) readOutput(output io.Reader, log *slog.Logger) (reason error) {
 		log.Debug("output of this broker's voter", "line", line)
 		switch {
 		case line == Started:
+			m.took.Store(int64(time.Since(m.began)))
 			m.started.Store(true)
 		case reason != nil, !strings.HasPrefix(line, "fatal") && !strings.HasPrefix(line, "panic"):
 		case strings.Contains(line, syscall.ENOSPC.Error()), strings.Contains(line, syscall.EDQUOT.Error()):
@@ -133,12 +137,15 @@ func (m *member) hasExited() bool {
 
 func (m *member) cause() error { return context.Cause(m.life) }
 
+// stretch returns a time limit that is longer if the process was slow to start.
+func (m *member) stretch(usual time.Duration) time.Duration {
+	return patience.Stretch(usual, time.Duration(m.took.Load()))
+}
+
 // stop lets a leader hand over, and returns when the process has exited.
 func (m *member) stop() {
 	_ = m.cmd.Process.Signal(syscall.SIGTERM) // it may have exited
-	select {
-	case <-m.exited:
-	case <-time.After(handOverTime):
+	if patience.Wait(m.exited, func() int { return m.cmd.Process.Pid }, m.stretch(handOverTime)) {
 		m.kill(nil)
 	}
 	m.tasks.Wait()

@@ -196,6 +196,32 @@ func TestLeaderThatMissesItsSuccessorIsKilled(t *testing.T) {
 	}
 }
 
+func TestSlowMemberIsKilledOnlyAfterItsStartOrAStretchedStall(t *testing.T) {
+	for name, row := range map[string]struct {
+		took, age time.Duration // took is 0 until the member has started
+		want      error
+	}{
+		"starting":            {0, time.Minute, nil},
+		"hanging at start":    {0, 3 * time.Minute, errStalled},
+		"lagging":             {time.Second, time.Minute, errStalled},
+		"slow and lagging":    {10 * time.Second, time.Minute, nil},
+		"slow and never done": {10 * time.Second, 3 * time.Minute, errStalled},
+	} {
+		m := &member{prober: newProber(Options{}), began: time.Now().Add(-row.age)}
+		m.life, m.kill = context.WithCancelCause(t.Context())
+		m.took.Store(int64(row.took))
+		m.started.Store(row.took > 0)
+		s := supervisor{name: "2-b", history: history{lagsSince: m.began}}
+		s.current.Store(m)
+		v := formed()
+		v.all[0].Health.Term = 1
+		v.self = v.all[1]
+		if err := s.supervise(v, v.self.Seat); err != nil || !errors.Is(m.cause(), row.want) {
+			t.Errorf("%s: %v, %v", name, m.cause(), err)
+		}
+	}
+}
+
 func TestOnlyStalledLeaderIsFencedAndStaysSo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newProber(Options{Session: 6 * time.Second})

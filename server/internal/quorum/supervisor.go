@@ -21,6 +21,8 @@ const (
 	// stallTime is how long a member may lag while the others have a majority. It grows with each attempt, because a
 	// large database takes long to fetch.
 	stallTime = 20 * time.Second
+	// startTime is how long a member may take to load its files. Only then can it begin to catch up.
+	startTime = 2 * time.Minute
 )
 
 var restartPauses = backoff.Backoff{Min: 200 * time.Millisecond, Max: 3 * time.Second}
@@ -81,9 +83,9 @@ func (s *supervisor) supervise(v view, own seat) error {
 		s.lagsSince = time.Now()
 	case m.leadingTerm() > 0 && m.leadingTerm() < v.leaderTerm(): // it has not noticed its successor; see prober
 		m.kill(errPaused)
-	case m.leadingTerm() == 0 && v.leaderTerm() == 0:
+	case m.leadingTerm() == 0 && v.leaderTerm() == 0, !m.started.Load() && time.Since(m.began) < startTime:
 		s.lagsSince = time.Now()
-	case time.Since(s.lagsSince) > stallTime*time.Duration(1+s.crashes):
+	case time.Since(s.lagsSince) > m.stretch(stallTime)*time.Duration(1+s.crashes):
 		m.kill(errStalled)
 	}
 	return s.lastError
