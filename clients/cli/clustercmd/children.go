@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	stopPatience = 10 * time.Second // after which a program that was asked to end is killed
-	lastLines    = 10               // kept for the message about a program that has ended
-	lineBytesMax = 64 << 10         // a longer line is cut into several
+	stopPatience = time.Minute // after which a program that was asked to end is killed
+	lastLines    = 10          // kept for the message about a program that has ended
+	lineBytesMax = 64 << 10    // a longer line is cut into several
 )
 
 // program is a child process, which is started again after its end.

@@ -25,6 +25,7 @@ type cluster struct {
 	held   []event    // warnings during the start
 	shown  repeats
 	pids   map[int]int // of the brokers
+	note   func(format string, args ...any)
 
 	brokers, stores      sync.WaitGroup
 	endBrokers, endStore context.CancelFunc
@@ -138,9 +139,13 @@ func (c *cluster) await(ctx context.Context, patience time.Duration, done func()
 	defer limit.Stop()
 	tick := time.NewTicker(pollPause)
 	defer tick.Stop()
+	notice := time.NewTicker(noticePause)
+	defer notice.Stop()
 	for !done() {
 		select {
 		case <-tick.C:
+		case <-notice.C:
+			c.note("Waiting for the cluster to start; %d of %d brokers are ready. The logs are in %s.", len(c.pids), c.Brokers, c.dir)
 		case <-limit.C:
 			return fmt.Errorf("the cluster does not start within %v: %w; with --data DIR, the logs of the brokers stay in that directory", patience, errSlow)
 		case <-ctx.Done():

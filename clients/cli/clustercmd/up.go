@@ -26,7 +26,8 @@ import (
 
 const (
 	portDefault   = trunkline.DefaultPort
-	startPatience = time.Minute      // for the start of a program
+	startPatience = 10 * time.Minute // for the start of a program; a broker exits earlier if a plugin hangs
+	noticePause   = 20 * time.Second // between two notes about a slow start
 	meetPatience  = 10 * time.Second // for the brokers to connect to each other
 	reachPatience = 5 * time.Second  // for an ensemble that runs already
 	pollPause     = 20 * time.Millisecond
@@ -263,6 +264,7 @@ func (s *Shell) up(ctx context.Context, o *upOptions, p *plan) (err error) {
 	signalled, stop := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
 	c := newCluster(p, o.pause)
+	c.note = s.Note
 	defer c.stop()
 	if err := c.start(signalled, t, s.Env); err != nil {
 		if signalled.Err() != nil {

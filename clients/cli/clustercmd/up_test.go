@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -274,4 +275,16 @@ func TestConfigureKeepsEditsAndNamesWhatBrokersUse(t *testing.T) {
 	if err := (&plan{dir: file}).configure(func(string) string { return "" }); err == nil {
 		t.Error("a folder was made below a file")
 	}
+}
+
+func TestAwaitOutlastsASlowStartAndReportsIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(&plan{Brokers: 1}, time.Second)
+		notes := 0
+		c.note = func(string, ...any) { notes++ }
+		time.AfterFunc(3*time.Minute, func() { c.events <- event{of: &program{broker: 1}, kind: ready, pid: 7} })
+		if err := c.await(t.Context(), startPatience, func() bool { return len(c.pids) == 1 }); err != nil || notes == 0 {
+			t.Errorf("%d notes, %v", notes, err)
+		}
+	})
 }
