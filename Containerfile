@@ -14,5 +14,6 @@ ENV TRUNKLINE_LISTEN=0.0.0.0:8765 TRUNKLINE_HTTP=0.0.0.0:8766
 EXPOSE 8765 8766
 USER 65532:65532
 VOLUME /var/lib/trunkline
-HEALTHCHECK --interval=10s --timeout=5s --start-period=2m CMD ["/usr/bin/trunkline-server", "health"]
+# The limits suit a slow or emulated machine. The first successful check ends the start period.
+HEALTHCHECK --interval=10s --timeout=1m --start-period=10m CMD ["/usr/bin/trunkline-server", "health"]
 ENTRYPOINT ["/usr/bin/trunkline-server"]

@@ -9,7 +9,7 @@ x-broker: &broker
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
-  stop_grace_period: 1m
+  stop_grace_period: 5m
   depends_on: [zookeeper] # so that it stops after the brokers
 
 x-environment: &environment

@@ -10,7 +10,7 @@ services:
     restart: unless-stopped
     read_only: true
     cap_drop: [ALL]
-    stop_grace_period: 1m
+    stop_grace_period: 5m
     environment:
       TRUNKLINE_AUTH_OPEN_HTTP: localhost
       # The first address is for other containers, and the second for this machine.

@@ -11,7 +11,7 @@ x-broker: &broker
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
-  stop_grace_period: 1m
+  stop_grace_period: 5m
 
 x-environment: &environment
   TRUNKLINE_CLUSTER_VOTERS: broker1:8765,broker2:8765,broker3:8765

@@ -31,7 +31,7 @@ spec:
       {{- with .Values.serviceAccountName }}
       serviceAccountName: {{ quote . }}
       {{- end }}
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 300
       containers:
         - name: trunkline
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
@@ -77,11 +77,16 @@ spec:
             - {name: kafka-external, containerPort: 9094}
             {{- end }}
             {{- end }}
-          # /livez answers from the start on, also during a long recovery, so there is no startup probe.
+          # /livez responds as soon as the program is loaded, also during a long recovery. A slow node may need minutes to load it.
+          startupProbe:
+            httpGet: {path: /livez, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 10
+            failureThreshold: 300
           livenessProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 10
-            timeoutSeconds: 5
+            timeoutSeconds: 30
             failureThreshold: 6
           # Replicas fill their volumes together, and clients still need a broker to read and to free space.
           readinessProbe:

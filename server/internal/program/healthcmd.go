@@ -25,8 +25,8 @@ In a container, it uses the flags of the container's server process unless you g
 `
 
 const (
-	healthTimeout  = 4 * time.Second // less than the image's limit for the check
-	healthBytesMax = 4 << 10         // container engines keep no more of the output
+	healthTimeout  = 30 * time.Second // half of the image's limit for the check, which includes the start of this program
+	healthBytesMax = 4 << 10          // container engines keep no more of the output
 )
 
 // checkHealth is trunkline-server health. It never returns exitUsage, which Docker reserves.

@@ -5,8 +5,10 @@ package program
 import (
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestServerFlagsComeFromTheContainersCommand(t *testing.T) {
@@ -45,5 +47,18 @@ func TestHealthExitsWithZeroOrOne(t *testing.T) {
 		if code := checkHealth(strings.Fields(tc.flags), nil, &out, &out); code != tc.code || !strings.Contains(out.String(), tc.want) {
 			t.Errorf("%s: %d, %s", tc.flags, code, &out)
 		}
+	}
+}
+
+func TestHealthCheckOfTheImageSuitsASlowMachine(t *testing.T) {
+	text, err := os.ReadFile("../../../Containerfile")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, flags, _ := strings.Cut(string(text), "--timeout=")
+	value, _, _ := strings.Cut(flags, " ")
+	const slowStep = 20 * time.Second // for the start of the program, and again for the response
+	if limit, err := time.ParseDuration(value); healthTimeout < slowStep || limit < healthTimeout+slowStep {
+		t.Errorf("the request has %v, and the whole check has %v: %v", healthTimeout, limit, err)
 	}
 }
