@@ -18,7 +18,7 @@ import (
 	metadatapb "github.com/trunkline-mq/trunkline/protocol/pluginpb/metadata/v1"
 )
 
-// CallTimeout bounds every call but the life of a watch, which is bounded until it is established, and List.
+// CallTimeout is the time limit of NewClient for each call, except List and Watch.
 const CallTimeout = 2 * time.Second
 
 // listFactor is how much longer than other calls List may take, and a watch to be established: a store that is not
