@@ -5,12 +5,13 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
+	"slices"
 	"strings"
 	"time"
 )
@@ -79,37 +80,85 @@ func (im *image) layer() ([]byte, error) {
 	return layer.Bytes(), err
 }
 
-// writeArchive uses Docker's format, because that of the OCI has no health check.
-func (im *image) writeArchive(out io.Writer) error {
-	type object = map[string]any
-	layer, err := im.layer()
+type object = map[string]any
+
+const ociType = "application/vnd.oci.image."
+
+// layout is the content of an image archive, by file name.
+type layout map[string][]byte
+
+// encode returns the JSON of a value that consists of maps, slices and plain values, for which encoding cannot fail.
+func encode(value any) []byte {
+	text, _ := json.Marshal(value)
+	return text
+}
+
+// addBlob stores content under its digest, and returns its file name and its OCI descriptor.
+func (l layout) addBlob(kind string, content []byte) (string, object) {
+	sum := fmt.Sprintf("%x", sha256.Sum256(content))
+	name := "blobs/sha256/" + sum
+	l[name] = content
+	return name, object{"mediaType": ociType + kind, "digest": "sha256:" + sum, "size": len(content)}
+}
+
+// addList stores an OCI manifest or index, and returns its descriptor.
+func (l layout) addList(kind string, list object) object {
+	list["schemaVersion"] = 2
+	list["mediaType"] = ociType + kind
+	_, descriptor := l.addBlob(kind, encode(list))
+	return descriptor
+}
+
+// addImage stores the image of one architecture, and returns its entries for Docker's manifest.json and for the OCI index.
+func (l layout) addImage(im *image, tag string) (docker, oci object, err error) {
+	files, err := im.layer()
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
-	layerID := fmt.Sprintf("%x", sha256.Sum256(layer))
-	config, err := json.Marshal(object{
+	layerName, layer := l.addBlob("layer.v1.tar", files)
+	configName, config := l.addBlob("config.v1+json", encode(object{
 		"architecture": im.arch, "os": "linux", "created": im.created, "config": im.config,
-		"rootfs":  object{"type": "layers", "diff_ids": []string{"sha256:" + layerID}},
+		"rootfs":  object{"type": "layers", "diff_ids": []any{layer["digest"]}},
 		"history": []object{{"created": im.created, "created_by": "make image"}},
-	})
-	if err != nil {
-		return err
+	}))
+	oci = l.addList("manifest.v1+json", object{"config": config, "layers": []object{layer}})
+	oci["platform"] = object{"architecture": im.arch, "os": "linux"}
+	return object{"Config": configName, "RepoTags": []string{tag}, "Layers": []string{layerName}}, oci, nil
+}
+
+// writeArchive writes Docker's format. With several architectures the archive is also an OCI layout with an index, and
+// the tags in Docker's format, which has no index, end in the architecture. A single architecture gets no OCI layout,
+// because podman would prefer that format, which has no health check.
+func writeArchive(out io.Writer, name string, images []*image) error {
+	if !strings.Contains(path.Base(name), ":") {
+		name += ":latest"
 	}
-	tag := im.name
-	if !strings.Contains(path.Base(tag), ":") {
-		tag += ":latest"
+	files := layout{}
+	var dockerEntries, ociEntries []object
+	for _, im := range images {
+		tag := name
+		if len(images) > 1 {
+			tag += "-" + im.arch
+		}
+		docker, oci, err := files.addImage(im, tag)
+		if err != nil {
+			return err
+		}
+		dockerEntries = append(dockerEntries, docker)
+		ociEntries = append(ociEntries, oci)
 	}
-	layerName := layerID + ".tar"
-	configName := fmt.Sprintf("%x.json", sha256.Sum256(config))
-	manifest, err := json.Marshal([]object{{"Config": configName, "RepoTags": []string{tag}, "Layers": []string{layerName}}})
-	if err != nil {
-		return err
+	files["manifest.json"] = encode(dockerEntries)
+	if len(images) > 1 {
+		index := files.addList("index.v1+json", object{"manifests": ociEntries})
+		index["annotations"] = object{"org.opencontainers.image.ref.name": name}
+		files["index.json"] = encode(object{"schemaVersion": 2, "manifests": []object{index}})
+		files["oci-layout"] = encode(object{"imageLayoutVersion": "1.0.0"})
 	}
-	a := newArchive(out, im.created)
-	return errors.Join(
-		a.add(tar.Header{Name: "manifest.json", Mode: 0o644}, manifest),
-		a.add(tar.Header{Name: configName, Mode: 0o644}, config),
-		a.add(tar.Header{Name: layerName, Mode: 0o644}, layer),
-		a.Close(),
-	)
+	a := newArchive(out, images[0].created)
+	for _, file := range slices.Sorted(maps.Keys(files)) {
+		if err := a.add(tar.Header{Name: file, Mode: 0o644}, files[file]); err != nil {
+			return err
+		}
+	}
+	return a.Close()
 }

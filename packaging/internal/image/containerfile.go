@@ -12,10 +12,10 @@ import (
 
 // image is what a Containerfile describes.
 type image struct {
-	name, arch string
-	created    time.Time
-	trees      []tree
-	config     runConfig
+	arch    string
+	created time.Time
+	trees   []tree
+	config  runConfig
 }
 
 // tree is a directory whose content is copied into the image.

@@ -1,7 +1,7 @@
 // Command image builds the container image without an engine. It runs in the repository's root, and writes to stdout.
 //
-//	image roots                      the public certificate authorities, in PEM
-//	image archive NAME ARCH SECONDS  the image of the Containerfile with that time, in the format of docker save
+//	image roots                         the public certificate authorities, in PEM
+//	image archive NAME SECONDS ARCH...  the image of the Containerfile with that time, in the format of docker save
 //
 // An image without a base and without RUN is only files and a description. Equal input gives equal bytes.
 package main
@@ -29,10 +29,10 @@ func run(args []string, out io.Writer) error {
 	if len(args) == 1 && args[0] == "roots" {
 		return writeRoots(out)
 	}
-	if len(args) != 4 || args[0] != "archive" {
-		return errors.New("usage: image roots, or image archive NAME ARCH SECONDS")
+	if len(args) < 4 || args[0] != "archive" {
+		return errors.New("usage: image roots, or image archive NAME SECONDS ARCH...")
 	}
-	seconds, err := strconv.ParseInt(args[3], 10, 64)
+	seconds, err := strconv.ParseInt(args[2], 10, 64)
 	if err != nil {
 		return fmt.Errorf("read the image's time: %w", err)
 	}
@@ -40,11 +40,15 @@ func run(args []string, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	im := image{name: args[1], arch: args[2], created: time.Unix(seconds, 0).UTC()}
-	if err := im.parse(string(text)); err != nil {
-		return err
+	var images []*image
+	for _, arch := range args[3:] {
+		im := &image{arch: arch, created: time.Unix(seconds, 0).UTC()}
+		if err := im.parse(string(text)); err != nil {
+			return err
+		}
+		images = append(images, im)
 	}
-	return im.writeArchive(out)
+	return writeArchive(out, args[1], images)
 }
 
 // writeRoots leaves out the authorities that are trusted only with constraints, which PEM cannot express.

@@ -17,8 +17,8 @@ import (
 
 const preface = `Third-party notices
 
-The programs trunkline and trunkline-server contain the Go modules below, without changes. The source code of each is
-available at the address that its name gives, and with "go mod download NAME@VERSION".
+The Trunkline programs that come with this file contain the Go modules below, without changes. The source code of each
+is available at the address that its name gives, and with "go mod download NAME@VERSION".
 
 They also contain Go's runtime and standard library (https://go.dev), under the same licence as golang.org/x/sys.
 

@@ -1,5 +1,5 @@
-// Package dist tests "make dist", "make image" and the Compose files. It builds from copies of the sources without Git's
-// files, installs the Debian package in a copy of this system, and runs the image in namespaces.
+// Package dist tests "make dist", "make image", "make release" and the Compose files. It builds from copies of the sources
+// without Git's files, installs the Debian package in a copy of this system, and runs the image in namespaces.
 package dist
 
 import (
@@ -17,8 +17,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 )
 
-// checkouts are two copies of the sources in which the packages were built.
-var checkouts [2]string
+// checkouts has the copy of the sources in which the packages were built.
+var checkouts [1]string
 
 const version = "v1.2.3-rc1"
 
@@ -34,17 +34,25 @@ func run(m *testing.M) int {
 		panic(err)
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	for i, name := range []string{"one", "another"} {
-		checkouts[i] = filepath.Join(dir, name)
-		build := exec.Command("sh", "-ec", `mkdir "$0"
-			tar -C ../../../.. --exclude=./.git --exclude=./bin --exclude=./trunkline-data -cf - . | tar -C "$0" -xf -
-			make -j1 -C "$0" dist image ENGINE=none DIST="$0/bin/dist" VERSION="$1"`, checkouts[i], version)
-		if out, err := build.CombinedOutput(); err != nil {
-			_, _ = os.Stderr.Write(append(out, err.Error()+"\n"...))
-			return 1
-		}
+	checkouts[0] = filepath.Join(dir, "one")
+	if err := inCheckout(checkouts[0], copySources+`make -j1 -C "$0" dist image ENGINE=none DIST="$0/bin/dist" VERSION="$1"`); err != nil {
+		_, _ = fmt.Fprintln(os.Stderr, err)
+		return 1
 	}
 	return m.Run()
+}
+
+// copySources is the start of a script for inCheckout. The copies get the current time, and modes that follow the umask.
+const copySources = `mkdir "$0"
+	tar -C ../../../.. --exclude=./.git --exclude=./bin --exclude=./trunkline-data -cf - . | tar -C "$0" --touch --no-same-permissions -xf -
+	`
+
+// inCheckout runs a script with the checkout's directory as $0 and the version as $1.
+func inCheckout(checkout, script string) error {
+	if out, err := exec.Command("sh", "-ec", script, checkout, version).CombinedOutput(); err != nil {
+		return fmt.Errorf("build in %s: %w\n%s", checkout, err, out)
+	}
+	return nil
 }
 
 // built returns the only file of a checkout's output that matches a pattern.
@@ -66,22 +74,6 @@ func output(t *testing.T, name string, args ...string) string {
 		t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, out)
 	}
 	return string(out)
-}
-
-func TestDistIsReproducible(t *testing.T) {
-	for _, pattern := range []string{"*.tar.gz", "*.deb", "*.tar"} {
-		one, err := os.ReadFile(built(t, checkouts[0], pattern))
-		if err != nil {
-			t.Fatal(err)
-		}
-		another, err := os.ReadFile(built(t, checkouts[1], pattern))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !bytes.Equal(one, another) {
-			t.Errorf("%s differs between two directories with the same sources", pattern)
-		}
-	}
 }
 
 func TestArchiveRunsWhereItIsUnpacked(t *testing.T) {
