@@ -15,7 +15,7 @@ run: build ## build and start a server; ARGS='--data DIR' passes flags to it
 test: test-programs ## the first tier: unit tests, a real server and a failover; TESTFLAGS='-run Name -v' adds flags
 	$(call go-test,bin/test,-parallel 4 $(FIRST_TIER))
 
-lint: lint-python lint-javascript lint-go ## check the code in all three languages
+lint: lint-python lint-javascript lint-workflows lint-go ## check the code in all three languages, and the workflows
 
 help: ## list these targets
 	@sed -n 's/^\([a-z-]*\):.* ## /\1 /p' $(MAKEFILE_LIST) | while read -r target text; do printf '%-15s %s\n' "$$target" "$$text"; done

@@ -1,6 +1,6 @@
 # The linters of each language.
 
-.PHONY: lint-go lint-python lint-javascript
+.PHONY: lint-go lint-python lint-javascript lint-workflows
 
 lint-go: go-tools ## check formatting, go vet, staticcheck and the house rules
 	@unformatted="$$(gofmt -l clients internal packaging plugins protocol server)"; \
@@ -33,3 +33,13 @@ lint-javascript: ## check the JavaScript of the console and the manual with esli
 	@cd $(JS_TOOLS) && { cmp -s package-lock.json node_modules/pins || \
 		{ npm ci --loglevel=error --ignore-scripts --no-audit --no-fund && cp package-lock.json node_modules/pins; }; }
 	cd $(JS_TOOLS) && node_modules/.bin/eslint --max-warnings 0 console.js shop.mjs && node_modules/.bin/tsc
+
+ACTIONLINT         := v1.7.12
+ACTIONLINT_PROGRAM := bin/tools/actionlint-$(ACTIONLINT)/actionlint
+go-tools: $(ACTIONLINT_PROGRAM)
+$(ACTIONLINT_PROGRAM):
+	$(call go-install,github.com/rhysd/actionlint/cmd/actionlint@$(ACTIONLINT))
+
+# The empty flags turn off two optional linters, so that the result does not depend on what is installed.
+lint-workflows: $(ACTIONLINT_PROGRAM) ## check the GitHub workflows with actionlint
+	$(ACTIONLINT_PROGRAM) -shellcheck= -pyflakes= .github/workflows/*.yaml

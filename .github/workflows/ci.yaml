@@ -1,0 +1,30 @@
+# Runs the linters and the first two tiers of tests.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: debian:12
+      # The tests mount file systems on loop devices, kill processes whose children need reaping, and write to a real disk.
+      options: --privileged --init --volume /dev:/dev --volume /tmp
+    steps:
+      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends ca-certificates git make
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$PWD"
+      - uses: actions/setup-go@v6
+        with:
+          go-version: 1.26.x
+      - run: .ci/run
