@@ -339,7 +339,11 @@ func (s *Server) eachPlugin(f func(kind, name string, pid int)) {
 			continue
 		}
 		line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-		if args := strings.Split(string(line), "\x00"); len(args) >= 4 && args[1] == "plugin" {
+		args := strings.Split(string(line), "\x00")
+		if len(args) > 2 && strings.Contains(filepath.Base(args[0]), "aarch64") { // an emulator, and the path of its program
+			args = args[2:]
+		}
+		if len(args) >= 4 && args[1] == "plugin" {
 			f(args[2], args[3], pid)
 		}
 	}
