@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
@@ -162,6 +163,7 @@ func (n *Node) register(ctx context.Context, before metadata.SessionID) (_ metad
 	if err != nil {
 		return nil, entry, err
 	}
+	defer keepAlive(ctx, session)()
 	if d, err := s.Describe(ctx); err == nil { // otherwise the configured time counts
 		n.mu.Lock()
 		n.granted = d.SessionTimeout
@@ -188,6 +190,18 @@ func (n *Node) register(ctx context.Context, before metadata.SessionID) (_ metad
 		return nil, entry, errors.Join(err, session.Close())
 	}
 	return session, entry, nil
+}
+
+// keepAlive renews a new session until stop is called. On a slow machine, the registration can take longer than the session.
+func keepAlive(ctx context.Context, s metadata.Session) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var task sync.WaitGroup
+	task.Go(func() {
+		for backoff.Sleep(ctx, retryPause) == nil {
+			_, _ = s.Renew(ctx) // watchSession reports a failure that lasts
+		}
+	})
+	return func() { cancel(); task.Wait() }
 }
 
 // renew gives the broker a new incarnation.
