@@ -1,112 +1,66 @@
 package dist
 
 import (
-	"archive/zip"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 )
 
-const module = "github.com/trunkline-mq/trunkline"
+// goInstaller runs the install guide's commands for Go, and the programs that they install.
+type goInstaller struct {
+	t   *testing.T
+	env []string
+}
+
+const sources = "../../../.."
+
+func newGoInstaller(t *testing.T, env ...string) *goInstaller {
+	return &goInstaller{t: t, env: append(env, "GOBIN="+t.TempDir(), "CGO_ENABLED=0")}
+}
+
+func (g *goInstaller) run(dir, script string) string {
+	g.t.Helper()
+	cmd := exec.CommandContext(g.t.Context(), "sh", "-ec", script)
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), g.env...)
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		g.t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return string(out)
+}
+
+// install runs each go install of the guide whose packages begin with prefix, and checks the version of both programs.
+func (g *goInstaller) install(dir, prefix, version string) {
+	g.t.Helper()
+	page := manual.Read(g.t, filepath.Join(sources, "docs/guides/install.md"))
+	for _, m := range regexp.MustCompile("`(go install "+regexp.QuoteMeta(prefix)+"[^`]*)`").FindAllStringSubmatch(page, -1) {
+		g.run(dir, m[1])
+	}
+	for _, name := range []string{"trunkline", "trunkline-server"} {
+		if got := g.run(dir, `"$GOBIN"/`+name+" --version"); !strings.HasPrefix(got, name+" "+version) {
+			g.t.Errorf("%s --version prints %q, want the version %s", name, got, version)
+		}
+	}
+}
 
 func TestGoInstallOfTheManualWorksInAClone(t *testing.T) {
-	page, err := os.ReadFile(filepath.Join(checkouts[0], "docs/guides/install.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	command := regexp.MustCompile("`go (install [^`]*)`").FindSubmatch(page)
-	if command == nil {
-		t.Fatal("the page has no such command")
-	}
-	bin := t.TempDir()
-	install := exec.CommandContext(t.Context(), "go", strings.Fields(string(command[1]))...)
-	install.Dir, install.Env = checkouts[0], append(os.Environ(), "GOBIN="+bin, "CGO_ENABLED=0")
-	if out, err := install.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	for _, name := range []string{"trunkline", "trunkline-server"} {
-		output(t, filepath.Join(bin, name), "--version")
-	}
+	number := manual.Read(t, filepath.Join(sources, "internal/buildinfo/VERSION"))
+	newGoInstaller(t).install(sources, "./", strings.TrimSpace(number))
 }
 
-// The test installs both programs from a file-based module proxy, as if the module were published.
-func TestGoInstallBuildsProgramsThatReportTheirVersion(t *testing.T) {
-	dir := t.TempDir()
-	proxy, bin := filepath.Join(dir, "proxy"), filepath.Join(dir, "bin")
-	publish(t, filepath.Join(proxy, module, "@v"))
-	cached := strings.TrimSpace(output(t, "go", "env", "GOMODCACHE")) // has the modules that ours needs
-	install := exec.CommandContext(t.Context(), "go", "install", "-modcacherw", "-trimpath",
-		"-ldflags=-s", module+"/clients/trunkline@latest", module+"/server/trunkline-server@latest")
-	install.Dir = dir
-	install.Env = append(os.Environ(), "GOPROXY=file://"+proxy+",file://"+filepath.Join(cached, "cache", "download"), "GOSUMDB=off", "GOWORK=off",
-		"GOFLAGS="+regexp.MustCompile(`-gcflags=\S+`).FindString(os.Getenv("GOFLAGS")), // to share the build cache
-		"GOMODCACHE="+filepath.Join(dir, "modules"), "GOBIN="+bin, "CGO_ENABLED=0")
-	if out, err := install.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	for _, name := range []string{"trunkline", "trunkline-server"} {
-		if got := output(t, filepath.Join(bin, name), "--version"); !strings.HasPrefix(got, name+" "+version) {
-			t.Errorf("%s --version prints %q", name, got)
-		}
-	}
-	output(t, filepath.Join(bin, "trunkline"), "plugin", "new", "partitioner", "mine", "--dir", filepath.Join(dir, "mine"))
-	if mod, err := os.ReadFile(filepath.Join(dir, "mine", "go.mod")); err != nil || !strings.Contains(string(mod), module+" "+version+"\n") {
-		t.Errorf("a new plugin requires another version than the client's: %v\n%s", err, mod)
-	}
-}
+// Go builds the module's zip file from the repository, so the test also fails if a file name or go.mod is not allowed there.
+func TestGoInstallOfTheManualWorksFromAGitURL(t *testing.T) {
+	g, dir := newGoInstaller(t, manual.PrivateModule(t, sources)...), t.TempDir()
+	g.run(dir, `git --git-dir="${TRUNKLINE_GIT#file://}" tag v1.2.3`)
+	g.install(dir, "github.com/", "1.2.3")
 
-// publish writes the module as a proxy serves it: without directories that are modules of their own.
-func publish(t *testing.T, dir string) {
-	t.Helper()
-	source := checkouts[0]
-	mod, err := os.ReadFile(filepath.Join(source, "go.mod"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	for name, text := range map[string]string{"list": version + "\n", version + ".info": `{"Version":"` + version + `"}`, version + ".mod": string(mod)} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	f, err := os.Create(filepath.Join(dir, version+".zip"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	z := zip.NewWriter(f)
-	err = filepath.WalkDir(source, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || path == source {
-			return err
-		}
-		if d.IsDir() {
-			if _, err := os.Stat(filepath.Join(path, "go.mod")); err == nil || path == filepath.Join(source, "bin") {
-				return filepath.SkipDir
-			}
-			return nil
-		}
-		text, err := os.ReadFile(path)
-		if err != nil {
-			return err
-		}
-		w, err := z.Create(module + "@" + version + strings.TrimPrefix(path, source))
-		if err == nil {
-			_, err = w.Write(text)
-		}
-		return err
-	})
-	if err == nil {
-		err = z.Close()
-	}
-	if err == nil {
-		err = f.Close()
-	}
-	if err != nil {
-		t.Fatal(err)
+	mod := g.run(dir, `"$GOBIN"/trunkline plugin new partitioner mine --dir . && go build -mod=mod && cat go.mod`)
+	if !strings.Contains(mod, "github.com/trunkline-mq/trunkline v1.2.3\n") || strings.Contains(mod, "replace") {
+		t.Errorf("a new plugin should require the client's version, without a replacement:\n%s", mod)
 	}
 }
