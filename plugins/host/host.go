@@ -58,7 +58,8 @@ type Spec struct {
 type Options struct {
 	// StartTimeout is the time limit from the start to the first successful health check, without OnUp. The default is
 	// 2 minutes, because an emulated machine or a slow disk can take that long to load a program. The host logs the wait
-	// after each twentieth of the limit. A plugin that exits fails at once.
+	// after each twentieth of the limit. A plugin that exits fails at once. A restart after a crash first gets four times
+	// as long as the previous start, but at least 5 s. That limit grows with each timeout, up to StartTimeout.
 	StartTimeout time.Duration
 	// A plugin is considered hanging after HeartbeatMisses health checks in a row without an answer within
 	// HeartbeatTimeout. The defaults are 500 ms, 1 s and 2, in the order of the fields.

@@ -44,7 +44,7 @@ const startNotices = 20
 var unhurried = grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: 24 * time.Hour})
 
 // launch starts a process and returns it connected and identified. On error the process has ended.
-func (s *Supervisor) launch(ctx context.Context, number uint64) (*Instance, error) {
+func (s *Supervisor) launch(ctx context.Context, number uint64, limit time.Duration) (*Instance, error) {
 	sockDir, err := s.prepareRunDir()
 	if err != nil {
 		return nil, err
@@ -73,9 +73,9 @@ func (s *Supervisor) launch(ctx context.Context, number uint64) (*Instance, erro
 	inst := &Instance{number: number, proc: proc, exe: exe, doomed: make(chan struct{})}
 	inst.client = plugin.NewClient(s.clientConfig(proc, sockDir))
 
-	ctx, cancel := patience.WithTimeout(ctx, proc.pid, s.opt.StartTimeout, ErrStartTimeout)
+	ctx, cancel := patience.WithTimeout(ctx, proc.pid, limit, ErrStartTimeout)
 	defer cancel()
-	ctx, stopWatching := s.watchStart(ctx)
+	ctx, stopWatching := s.watchStart(ctx, limit)
 	begin := s.now()
 	err = connect(ctx, inst, s.spec)
 	inst.startTime = s.now().Sub(begin)
@@ -93,7 +93,7 @@ func (s *Supervisor) launch(ctx context.Context, number uint64) (*Instance, erro
 }
 
 // watchStart logs the wait for a slow start until stop is called. After the first log line, a reload ends the returned context.
-func (s *Supervisor) watchStart(ctx context.Context) (_ context.Context, stop func()) {
+func (s *Supervisor) watchStart(ctx context.Context, limit time.Duration) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	begin := time.Now()
 	var watcher sync.WaitGroup
@@ -104,7 +104,7 @@ func (s *Supervisor) watchStart(ctx context.Context) (_ context.Context, stop fu
 			case <-time.After(s.opt.StartTimeout / startNotices):
 				impatient = s.impatient
 				s.log.Info("waiting for a plugin to start", "kind", s.spec.Kind, "name", s.spec.Name,
-					"waited", time.Since(begin).Round(time.Second).String(), "limit", s.opt.StartTimeout.String())
+					"waited", time.Since(begin).Round(time.Second).String(), "limit", limit.Round(time.Second).String())
 			case <-impatient:
 				cancel(ErrReloaded)
 			case <-ctx.Done():

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -121,5 +122,20 @@ func TestReloadAbandonsStartThatHangs(t *testing.T) {
 	reload.Go(func() { _ = r.Reload(t.Context()) }) // it fails, because the supervisor never runs
 	if err := r.Start(t.Context()); !errors.Is(err, ErrReloaded) {
 		t.Errorf("start: %v", err)
+	}
+}
+
+func TestRestartThatHangsIsRepeatedSoonWithMoreTime(t *testing.T) {
+	t.Parallel()
+	r := record(specOf("probe", shortDir(t)), Options{BackoffMin: time.Millisecond, BackoffMax: time.Millisecond})
+	if err := r.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	r.restartLimit = time.Microsecond // no start succeeds until the limit has grown
+	r.run(t)
+	r.latest().Kill(ErrHung)
+	eventually(t, "the plugin runs again", func() bool { return r.latest().Number() > 1 })
+	if got := r.Status().LastError; !strings.Contains(got, ErrStartTimeout.Error()) {
+		t.Errorf("the last error is %q", got)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"os"
 	"strconv"
 	"strings"
@@ -18,6 +19,13 @@ import (
 // settled is how long an instance must be ready before its next crash counts as the first one again.
 const settled = time.Minute
 
+// A restart that hangs prolongs an outage. So it gets only restartFactor times as long as the previous start or attempt has
+// taken, and at least restartLimitMin.
+const (
+	restartLimitMin = 5 * time.Second
+	restartFactor   = 4
+)
+
 // Supervisor keeps one plugin running. Call Start once, then Run, which also stops the plugin.
 type Supervisor struct {
 	spec      Spec
@@ -30,13 +38,14 @@ type Supervisor struct {
 	over      chan struct{}     // closed when Run has returned or Start has failed
 
 	// Owned by Start, then by Run.
-	starter *starter
-	inst    *Instance
-	number  uint64
-	second  bool // the newest instance uses the second of the two socket directories
-	readyAt time.Time
-	crashes []time.Time // times of recent crashes, for the breaker
-	unfit   string      // hash of the executable, if the last start found no supported protocol version
+	starter      *starter
+	inst         *Instance
+	number       uint64
+	second       bool // the newest instance uses the second of the two socket directories
+	readyAt      time.Time
+	crashes      []time.Time   // times of recent crashes, for the breaker
+	restartLimit time.Duration // time for the next start after a crash, unless Options.StartTimeout is shorter
+	unfit        string        // hash of the executable, if the last start found no supported protocol version
 
 	mu      sync.Mutex
 	started bool
@@ -105,7 +114,7 @@ func (s *Supervisor) Start(ctx context.Context) error {
 	s.mu.Unlock()
 	s.starter = newStarter()
 	s.update(func(st *Status) { st.State = StateStarting })
-	if err := s.bringUp(ctx); err != nil {
+	if err := s.bringUp(ctx, s.opt.StartTimeout); err != nil {
 		s.starter.stop()
 		close(s.over)
 		s.update(func(st *Status) {
@@ -119,8 +128,8 @@ func (s *Supervisor) Start(ctx context.Context) error {
 
 // bringUp starts an instance, calls OnUp, and makes the instance the current one. After an error the instance has
 // ended.
-func (s *Supervisor) bringUp(ctx context.Context) error {
-	inst, err := s.raise(ctx, s.show)
+func (s *Supervisor) bringUp(ctx context.Context, limit time.Duration) error {
+	inst, err := s.raise(ctx, limit, s.show)
 	if err != nil {
 		return err
 	}
@@ -129,9 +138,9 @@ func (s *Supervisor) bringUp(ctx context.Context) error {
 }
 
 // raise starts an instance, calls the parameter started, and then OnUp. After an error the instance has ended.
-func (s *Supervisor) raise(ctx context.Context, started func(*Instance)) (*Instance, error) {
+func (s *Supervisor) raise(ctx context.Context, limit time.Duration, started func(*Instance)) (*Instance, error) {
 	s.number++
-	inst, err := s.launch(ctx, s.number)
+	inst, err := s.launch(ctx, s.number, limit)
 	if err != nil {
 		var start *StartError
 		if !errors.As(err, &start) {
@@ -178,6 +187,7 @@ func (s *Supervisor) show(inst *Instance) {
 // take makes an instance the current one after OnUp has succeeded.
 func (s *Supervisor) take(inst *Instance) {
 	s.inst, s.readyAt = inst, time.Now()
+	s.restartLimit = max(restartLimitMin, restartFactor*inst.startTime)
 	s.update(func(st *Status) { st.State = StateReady })
 	s.log.Info("plugin is ready", "kind", s.spec.Kind, "name", s.spec.Name, "pid", inst.PID(), "version", inst.version)
 }
@@ -260,12 +270,17 @@ func (s *Supervisor) Run(ctx context.Context) error {
 		if !again {
 			return nil
 		}
+		limit := min(s.restartLimit, s.opt.StartTimeout)
 		if answer != nil {
 			failures, s.crashes = 0, nil
+			limit = s.opt.StartTimeout
 		}
 		s.update(func(st *Status) { st.Restarts++ })
 		s.fault(nil)
-		err := s.bringUp(ctx)
+		err := s.bringUp(ctx, limit)
+		if errors.Is(err, ErrStartTimeout) {
+			s.restartLimit = restartFactor * min(limit, math.MaxInt64/restartFactor)
+		}
 		if err != nil && ctx.Err() == nil {
 			s.note(err)
 			s.fault(err)
@@ -323,7 +338,7 @@ func (s *Supervisor) replace(ctx context.Context) error {
 	s.update(func(st *Status) {
 		st.State, st.PID, st.Restarts, st.Reloads = StateStarting, 0, st.Restarts+1, st.Reloads+1
 	})
-	if err := s.bringUp(ctx); err != nil {
+	if err := s.bringUp(ctx, s.opt.StartTimeout); err != nil {
 		s.note(err)
 		s.fault(err)
 		return err
@@ -334,7 +349,7 @@ func (s *Supervisor) replace(ctx context.Context) error {
 // overlap starts the successor while the old instance still runs.
 func (s *Supervisor) overlap(ctx context.Context) error {
 	s.second = !s.second
-	next, err := s.raise(ctx, func(*Instance) {})
+	next, err := s.raise(ctx, s.opt.StartTimeout, func(*Instance) {})
 	if err != nil {
 		s.second, s.unfit = !s.second, "" // if the old instance ends, the next start reports the reason again
 		s.log.Warn("plugin is not replaced; the previous process keeps running", "kind", s.spec.Kind, "name", s.spec.Name, "err", err)
