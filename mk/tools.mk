@@ -45,6 +45,7 @@ RELEASE_PACKAGES = $(strip \
 	$(call unless-installed,promtool,prometheus) \
 	$(call unless-installed,npm,npm) \
 	$(call unless-installed,ip,iproute2) \
+	$(call unless-installed,qemu-aarch64-static,qemu-user-static) \
 	$(call unless-installed,chromium,chromium fonts-dejavu-core))
 
 # Its missing programs that Debian does not have. They come from conda-forge.
@@ -75,7 +76,7 @@ conda-tools: ## install helm, kube-apiserver, weed, minio and docker-compose bel
 		echo '$(CONDA_PACKAGES)' >'$(CONDA)/pins'; } || \
 		{ echo 'make $@: put helm, kube-apiserver, weed, minio and docker-compose on the PATH, or micromamba, which installs $(CONDA_PACKAGES)' >&2; exit 1; }
 
-go-tools: $(STATICCHECK_PROGRAM) ## install staticcheck below bin
+go-tools: $(STATICCHECK_PROGRAM) ## install staticcheck and actionlint below bin
 
 $(STATICCHECK_PROGRAM):
 	GOBIN='$(CURDIR)/$(@D)' $(TOOL_GC) $(GO) install honnef.co/go/tools/cmd/staticcheck@$(STATICCHECK)
