@@ -33,7 +33,9 @@ type Instance struct {
 	stop    context.CancelFunc
 	wg      sync.WaitGroup // the goroutines of watch
 
-	startTime time.Duration // time from the start of the process to its first health check
+	took      time.Duration // time from the start of the process to its first health check
+	startTime time.Duration // shortest such time among this instance and its predecessors
+	readyAt   time.Time     // owned by the supervisor
 	grace     atomic.Int64  // Options.StartTimeout until a supervisor's first instance is ready, and otherwise 0
 
 	mu     sync.Mutex
@@ -49,11 +51,12 @@ func (i *Instance) SocketDir() string { return i.proc.sockDir }
 // PID returns the process id. Another process may get it after Done is closed.
 func (i *Instance) PID() int { return i.proc.cmd.Process.Pid }
 
-// StartTime returns how long the process has needed to start, without OnUp.
+// StartTime returns the shortest start of this process and its predecessors, without OnUp. A single slow start, for
+// example during a disk stall, does not show that the machine is slow.
 func (i *Instance) StartTime() time.Duration { return i.startTime }
 
-// Limit returns the time limit for a call whose limit is usual on a fast machine. It is longer if the process was slow to
-// start. During the first OnUp of a supervisor it is at least Options.StartTimeout, because Start does not retry.
+// Limit returns the time limit for a call whose limit is usual on a fast machine. It is longer if StartTime is
+// long. During the first OnUp of a supervisor it is at least Options.StartTimeout, because Start does not retry.
 func (i *Instance) Limit(usual time.Duration) time.Duration {
 	return max(patience.Stretch(usual, i.startTime), time.Duration(i.grace.Load()))
 }

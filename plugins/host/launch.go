@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -75,11 +76,9 @@ func (s *Supervisor) launch(ctx context.Context, number uint64, limit time.Durat
 
 	ctx, cancel := patience.WithTimeout(ctx, proc.pid, limit, ErrStartTimeout)
 	defer cancel()
-	ctx, stopWatching := s.watchStart(ctx, limit)
 	begin := s.now()
 	err = connect(ctx, inst, s.spec)
-	inst.startTime = s.now().Sub(begin)
-	stopWatching()
+	inst.took = s.now().Sub(begin)
 	if cerr := closeAll(files); err == nil && cerr != nil {
 		err = fmt.Errorf("%w: %w", ErrSpec, cerr)
 	}
@@ -89,6 +88,8 @@ func (s *Supervisor) launch(ctx context.Context, number uint64, limit time.Durat
 	if err != nil {
 		return nil, s.discard(inst, err)
 	}
+	s.fastest = min(inst.took, cmp.Or(s.fastest, inst.took))
+	inst.startTime = s.fastest
 	return inst, nil
 }
 

@@ -139,3 +139,64 @@ func TestRestartThatHangsIsRepeatedSoonWithMoreTime(t *testing.T) {
 		t.Errorf("the last error is %q", got)
 	}
 }
+
+func TestLimitsFollowTheShortestStart(t *testing.T) {
+	t.Parallel()
+	r := record(specOf("probe", shortDir(t)), Options{})
+	var clock time.Time
+	step := 20 * time.Second
+	r.now = func() time.Time {
+		clock = clock.Add(step)
+		return clock
+	}
+	if err := r.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	r.run(t)
+	for _, step = range []time.Duration{time.Second, 18 * time.Second} {
+		if err := r.Reload(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if inst := r.latest(); inst.StartTime() != time.Second || inst.Limit(time.Second) != time.Second {
+			t.Errorf("after a start of %v, the start time is %v and the limit %v", step, inst.StartTime(), inst.Limit(time.Second))
+		}
+	}
+}
+
+func TestReloadAbandonsFirstAdoptionThatHangs(t *testing.T) {
+	t.Parallel()
+	var r *running
+	spec := specOf("probe", shortDir(t))
+	spec.OnUp = func(ctx context.Context, _ *Instance) error {
+		ctx, cancel := context.WithTimeout(ctx, waitMax)
+		defer cancel()
+		_ = r.Reload(ctx) // it returns when the adoption is abandoned
+		return context.Cause(ctx)
+	}
+	r = record(spec, Options{StartTimeout: 10 * time.Second})
+	if err := r.Start(t.Context()); !errors.Is(err, ErrReloaded) {
+		t.Errorf("start: %v", err)
+	}
+}
+
+func TestReloadHasTheGrowingLimitOfARestart(t *testing.T) {
+	t.Parallel()
+	for _, overlap := range []bool{false, true} {
+		spec := specOf("probe", shortDir(t))
+		spec.Overlap = overlap
+		r := record(spec, Options{BackoffMin: time.Hour, BackoffMax: time.Hour})
+		if err := r.Start(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		r.spec.Command = specOf("hang", "").Command
+		r.restartLimit = time.Millisecond
+		r.run(t)
+		ctx, cancel := context.WithTimeout(t.Context(), waitMax)
+		err := r.Reload(ctx)
+		cancel()
+		r.stop()
+		if !errors.Is(err, ErrStartTimeout) || r.restartLimit != restartFactor*time.Millisecond {
+			t.Errorf("overlap %v: %v; the next limit is %v", overlap, err, r.restartLimit)
+		}
+	}
+}

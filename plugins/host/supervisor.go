@@ -41,10 +41,10 @@ type Supervisor struct {
 	starter      *starter
 	inst         *Instance
 	number       uint64
-	second       bool // the newest instance uses the second of the two socket directories
-	readyAt      time.Time
+	second       bool          // the newest instance uses the second of the two socket directories
+	fastest      time.Duration // shortest successful launch; 0 before the first
 	crashes      []time.Time   // times of recent crashes, for the breaker
-	restartLimit time.Duration // time for the next start after a crash, unless Options.StartTimeout is shorter
+	restartLimit time.Duration // time for the next start after a crash or for a reload, unless Options.StartTimeout is shorter
 	unfit        string        // hash of the executable, if the last start found no supported protocol version
 
 	mu      sync.Mutex
@@ -140,7 +140,12 @@ func (s *Supervisor) bringUp(ctx context.Context, limit time.Duration) error {
 // raise starts an instance, calls the parameter started, and then OnUp. After an error the instance has ended.
 func (s *Supervisor) raise(ctx context.Context, limit time.Duration, started func(*Instance)) (*Instance, error) {
 	s.number++
-	inst, err := s.launch(ctx, s.number, limit)
+	watched, stopWatching := s.watchStart(ctx, limit)
+	defer stopWatching()
+	inst, err := s.launch(watched, s.number, limit)
+	if errors.Is(err, ErrStartTimeout) {
+		s.restartLimit = restartFactor * min(limit, math.MaxInt64/restartFactor)
+	}
 	if err != nil {
 		var start *StartError
 		if !errors.As(err, &start) {
@@ -152,13 +157,20 @@ func (s *Supervisor) raise(ctx context.Context, limit time.Duration, started fun
 	if s.number == 1 {
 		inst.grace.Store(int64(s.opt.StartTimeout))
 		defer inst.grace.Store(0)
+		ctx = watched // a reload must be able to end the long grace
+	} else {
+		stopWatching()
 	}
 	inst.watch(s.opt)
 	if err := s.adopt(ctx, inst); err != nil {
 		return nil, s.discard(inst, err)
 	}
+	s.restartLimit = max(restartLimitMin, restartFactor*inst.took)
 	return inst, nil
 }
+
+// nextLimit returns the time limit for the start of a successor.
+func (s *Supervisor) nextLimit() time.Duration { return min(s.restartLimit, s.opt.StartTimeout) }
 
 // Unfit reports whether another start would fail like the last one. This is so if the executable supports no protocol
 // version of this host and has not changed since. Run checks this itself.
@@ -186,8 +198,7 @@ func (s *Supervisor) show(inst *Instance) {
 
 // take makes an instance the current one after OnUp has succeeded.
 func (s *Supervisor) take(inst *Instance) {
-	s.inst, s.readyAt = inst, time.Now()
-	s.restartLimit = max(restartLimitMin, restartFactor*inst.startTime)
+	s.inst, inst.readyAt = inst, time.Now()
 	s.update(func(st *Status) { st.State = StateReady })
 	s.log.Info("plugin is ready", "kind", s.spec.Kind, "name", s.spec.Name, "pid", inst.PID(), "version", inst.version)
 }
@@ -256,7 +267,7 @@ func (s *Supervisor) Run(ctx context.Context) error {
 				failures, s.crashes = 0, nil
 				answer <- s.replace(ctx)
 			case <-s.inst.doomed:
-				if time.Since(s.readyAt) >= settled {
+				if time.Since(s.inst.readyAt) >= settled {
 					failures = 0
 				}
 				s.bury(s.inst.cause())
@@ -270,7 +281,7 @@ func (s *Supervisor) Run(ctx context.Context) error {
 		if !again {
 			return nil
 		}
-		limit := min(s.restartLimit, s.opt.StartTimeout)
+		limit := s.nextLimit()
 		if answer != nil {
 			failures, s.crashes = 0, nil
 			limit = s.opt.StartTimeout
@@ -278,9 +289,6 @@ func (s *Supervisor) Run(ctx context.Context) error {
 		s.update(func(st *Status) { st.Restarts++ })
 		s.fault(nil)
 		err := s.bringUp(ctx, limit)
-		if errors.Is(err, ErrStartTimeout) {
-			s.restartLimit = restartFactor * min(limit, math.MaxInt64/restartFactor)
-		}
 		if err != nil && ctx.Err() == nil {
 			s.note(err)
 			s.fault(err)
@@ -338,7 +346,7 @@ func (s *Supervisor) replace(ctx context.Context) error {
 	s.update(func(st *Status) {
 		st.State, st.PID, st.Restarts, st.Reloads = StateStarting, 0, st.Restarts+1, st.Reloads+1
 	})
-	if err := s.bringUp(ctx, s.opt.StartTimeout); err != nil {
+	if err := s.bringUp(ctx, s.nextLimit()); err != nil {
 		s.note(err)
 		s.fault(err)
 		return err
@@ -349,7 +357,7 @@ func (s *Supervisor) replace(ctx context.Context) error {
 // overlap starts the successor while the old instance still runs.
 func (s *Supervisor) overlap(ctx context.Context) error {
 	s.second = !s.second
-	next, err := s.raise(ctx, s.opt.StartTimeout, func(*Instance) {})
+	next, err := s.raise(ctx, s.nextLimit(), func(*Instance) {})
 	if err != nil {
 		s.second, s.unfit = !s.second, "" // if the old instance ends, the next start reports the reason again
 		s.log.Warn("plugin is not replaced; the previous process keeps running", "kind", s.spec.Kind, "name", s.spec.Name, "err", err)

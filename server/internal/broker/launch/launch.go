@@ -70,7 +70,7 @@ type Instance struct {
 
 	Executable *host.Executable // of a third party's plugin
 	SocketDir  string
-	StartTime  time.Duration // time that the process has needed to start
+	StartTime  time.Duration // shortest start of this process and its predecessors
 	PID        func() int
 	Kill       func(reason error) // does not wait; the supervisor starts a successor
 }

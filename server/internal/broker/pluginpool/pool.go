@@ -95,7 +95,7 @@ type Pool struct {
 	metadataSup launch.Supervisor // immutable after New
 	metadata    current[metadata.Store]
 	thirdParty  thirdParty
-	startTime   atomic.Int64 // how long the newest process of the default store has needed to start
+	startTime   atomic.Int64 // shortest start of the default store
 	optionals   []*optional  // immutable after New
 
 	instance string         // identifies this process to the stores; new at each start
