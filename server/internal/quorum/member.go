@@ -56,7 +56,7 @@ type member struct {
 	began    time.Time
 	cmd      *exec.Cmd
 	started  atomic.Bool
-	took     atomic.Int64 // time until started was set
+	took     atomic.Int64 // shortest time until started was set, among this process and its predecessors
 	audited  atomic.Bool
 	disputed atomic.Bool
 	exited   chan struct{}
@@ -65,9 +65,11 @@ type member struct {
 	tasks    sync.WaitGroup
 }
 
-// startMember raises changed when the member's health has changed, and when it has exited.
-func startMember(o Options, changed signal, config MemberConfig) (*member, error) {
+// startMember raises changed when the member's health has changed, and when it has exited. The parameter fastest is the
+// shortest start of an earlier process, or 0.
+func startMember(o Options, changed signal, config MemberConfig, fastest time.Duration) (*member, error) {
 	m := &member{began: time.Now(), exited: make(chan struct{}), prober: newProber(o)}
+	m.took.Store(int64(fastest))
 	m.life, m.kill = context.WithCancelCause(context.Background())
 	input, _ := json.Marshal(config) // cannot fail: texts and numbers
 	m.cmd = exec.CommandContext(m.life, o.Command[0], o.Command[1:]...)
@@ -111,7 +113,8 @@ func (m *member) readOutput(output io.Reader, log *slog.Logger) (reason error) {
 		log.Debug("output of this broker's voter", "line", line)
 		switch {
 		case line == Started:
-			m.took.Store(int64(time.Since(m.began)))
+			took := int64(time.Since(m.began))
+			m.took.Store(min(took, cmp.Or(m.took.Load(), took)))
 			m.started.Store(true)
 		case reason != nil, !strings.HasPrefix(line, "fatal") && !strings.HasPrefix(line, "panic"):
 		case strings.Contains(line, syscall.ENOSPC.Error()), strings.Contains(line, syscall.EDQUOT.Error()):
@@ -137,7 +140,7 @@ func (m *member) hasExited() bool {
 
 func (m *member) cause() error { return context.Cause(m.life) }
 
-// stretch returns a time limit that is longer if the process was slow to start.
+// stretch returns a time limit that is longer if every start has been slow.
 func (m *member) stretch(usual time.Duration) time.Duration {
 	return patience.Stretch(usual, time.Duration(m.took.Load()))
 }

@@ -222,6 +222,18 @@ func TestSlowMemberIsKilledOnlyAfterItsStartOrAStretchedStall(t *testing.T) {
 	}
 }
 
+func TestMemberStretchFollowsTheShortestStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for earlier, want := range map[time.Duration]time.Duration{0: 9 * time.Second, time.Second: time.Second, time.Minute: 9 * time.Second} {
+			m := &member{began: time.Now().Add(-18 * time.Second)}
+			m.took.Store(int64(earlier))
+			if err := m.readOutput(strings.NewReader(Started), slog.New(slog.DiscardHandler)); err != nil || m.stretch(time.Second) != want {
+				t.Errorf("after an earlier start of %v, the limit is %v: %v", earlier, m.stretch(time.Second), err)
+			}
+		}
+	})
+}
+
 func TestOnlyStalledLeaderIsFencedAndStaysSo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newProber(Options{Session: 6 * time.Second})

@@ -39,7 +39,8 @@ type supervisor struct {
 	current atomic.Pointer[member] // nil while no process runs
 	starved atomic.Bool            // the member keeps failing on a full disk
 	name    memberName
-	corrupt memberName // the last member that has failed an audit
+	corrupt memberName    // the last member that has failed an audit
+	fastest time.Duration // shortest start of the processes that have ended, or 0
 	history
 }
 
@@ -120,7 +121,7 @@ func (s *supervisor) start(v view, own seat) error {
 	m, err := startMember(s.opt, s.changed, MemberConfig{
 		Name: string(s.name), Dir: filepath.Join(s.opt.Dir, string(s.name)), URL: s.name.url(),
 		Members: strings.Join(urls, ","), Founds: !own.Confirmed, Quota: s.opt.Quota, OperationsMax: operationsMax,
-	})
+	}, s.fastest)
 	s.current.Store(m)
 	s.lagsSince = time.Now()
 	return err
@@ -164,6 +165,7 @@ func (s *supervisor) health(name memberName) health {
 func (s *supervisor) stop() {
 	if m := s.current.Load(); m != nil {
 		m.stop()
+		s.fastest = time.Duration(m.took.Load())
 		s.current.Store(nil)
 	}
 }
