@@ -2,6 +2,7 @@ package metadatarpc
 
 import (
 	"context"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -9,15 +10,18 @@ import (
 	metadatapb "github.com/trunkline-mq/trunkline/protocol/pluginpb/metadata/v1"
 )
 
-// NewVotingClient returns a client for a plugin that implements metadata.Voting. Its calls end after two seconds.
-func NewVotingClient(cc grpc.ClientConnInterface) metadata.Voting {
-	return votingClient{metadatapb.NewVotingClient(cc)}
+// NewVotingClient returns a client for a plugin that implements metadata.Voting. Its calls end after the timeout.
+func NewVotingClient(cc grpc.ClientConnInterface, timeout time.Duration) metadata.Voting {
+	return votingClient{metadatapb.NewVotingClient(cc), timeout}
 }
 
-type votingClient struct{ rpc metadatapb.VotingClient }
+type votingClient struct {
+	rpc     metadatapb.VotingClient
+	timeout time.Duration
+}
 
 func (c votingClient) Voters(ctx context.Context, roster metadata.Roster) (voters []metadata.Voter, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	resp, err := c.rpc.Voters(ctx, &metadatapb.VotersRequest{Cluster: roster.Cluster, Broker: roster.Self, Removed: roster.Removed})
 	if err != nil {

@@ -80,7 +80,7 @@ func (n *Node) watchSession(ctx context.Context, s metadata.Session, entry catal
 
 // whyReadOnly returns why the metadata store refuses changes although it renews sessions, or nil.
 func (n *Node) whyReadOnly(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(ctx, n.broker.Stretch(time.Second))
 	defer cancel()
 	s, err := n.store(ctx)
 	if err != nil { // the next renewal shows that
@@ -125,7 +125,7 @@ func (n *Node) updateEntry(ctx context.Context, entry *catalog.LiveBroker) {
 	if next.Full == entry.Full && slices.Equal(next.Plugins, entry.Plugins) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(ctx, n.broker.Stretch(time.Second))
 	defer cancel()
 	if s, err := n.store(ctx); err == nil {
 		if done, _ := catalog.Register(ctx, s, next, *n.self.Load(), entry.Session); done { // otherwise the next call repeats it

@@ -144,8 +144,9 @@ func (c *child) up(ctx context.Context, process *host.Instance) error {
 		inst.Storage = storagerpc.NewPacedClient(conn, c.socket, process.PID, process.Limit)
 	case KindMetadata:
 		// The first calls need no longer limit, because they are repeated, and their errors explain what the start waits for.
-		inst.Metadata = metadatarpc.NewClientTimeout(conn, patience.Stretch(metadatarpc.CallTimeout, inst.StartTime))
-		inst.Voting = metadatarpc.NewVotingClient(conn)
+		timeout := patience.Stretch(metadatarpc.CallTimeout, inst.StartTime)
+		inst.Metadata = metadatarpc.NewClientTimeout(conn, timeout)
+		inst.Voting = metadatarpc.NewVotingClient(conn, timeout)
 	case KindPartitioner:
 		inst.Partitioner = partitionerrpc.NewPacedClient(conn, process.Limit)
 	case KindObjects:
