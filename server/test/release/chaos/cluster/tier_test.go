@@ -46,7 +46,7 @@ func (s objectStore) env() []string {
 func tierFaults() []fault {
 	all := []fault{
 		{"kill objects plugin", func(n *nemesis) { n.leader.Server.KillPlugin("objects", "s3", syscall.SIGKILL) }},
-		{"hang objects plugin", func(n *nemesis) { n.leader.Server.KillPlugin("objects", "s3", syscall.SIGSTOP) }},
+		{"hang objects plugin", (*nemesis).hangObjectsPlugin},
 	}
 	for _, o := range []outage{
 		{"bucket killed", objectStore.Kill, objectStore.Restart},
@@ -58,6 +58,18 @@ func tierFaults() []fault {
 			fault{o.name + ", and a leader dies", func(n *nemesis) { n.withoutBucket(o, n.leader.Kill) }})
 	}
 	return all
+}
+
+// hangObjectsPlugin waits until the plugin is ready, because a first start may hang for longer than harness.Patience.
+func (n *nemesis) hangObjectsPlugin() {
+	testcluster.Await(n.t, "the objects plugin is ready", func() error {
+		var p answer.Plugin
+		if err := n.leader.Query("PLUGIN INFO objects/s3", &p); err != nil || p.State == "ready" {
+			return err
+		}
+		return fmt.Errorf("its state is %s", p.State)
+	})
+	n.leader.Server.KillPlugin("objects", "s3", syscall.SIGSTOP)
 }
 
 // outage is a way in which the bucket fails.
