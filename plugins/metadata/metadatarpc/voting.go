@@ -10,8 +10,13 @@ import (
 	metadatapb "github.com/trunkline-mq/trunkline/protocol/pluginpb/metadata/v1"
 )
 
-// NewVotingClient returns a client for a plugin that implements metadata.Voting. Its calls end after the timeout.
-func NewVotingClient(cc grpc.ClientConnInterface, timeout time.Duration) metadata.Voting {
+// NewVotingClient returns a client for a plugin that implements metadata.Voting. Its calls end after two seconds.
+func NewVotingClient(cc grpc.ClientConnInterface) metadata.Voting {
+	return NewVotingClientTimeout(cc, CallTimeout)
+}
+
+// NewVotingClientTimeout works like NewVotingClient, but its calls end after the timeout.
+func NewVotingClientTimeout(cc grpc.ClientConnInterface, timeout time.Duration) metadata.Voting {
 	return votingClient{metadatapb.NewVotingClient(cc), timeout}
 }
 

@@ -22,7 +22,7 @@ func (muteConn) Invoke(ctx context.Context, _ string, _, _ any, _ ...grpc.CallOp
 func TestVotersWaitsForTheGivenTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
-		_, err := NewVotingClient(muteConn{}, time.Minute).Voters(t.Context(), metadata.Roster{})
+		_, err := NewVotingClientTimeout(muteConn{}, time.Minute).Voters(t.Context(), metadata.Roster{})
 		if err == nil || time.Since(begin) != time.Minute {
 			t.Errorf("the call has ended after %v: %v", time.Since(begin), err)
 		}

@@ -146,7 +146,7 @@ func (c *child) up(ctx context.Context, process *host.Instance) error {
 		// The first calls need no longer limit, because they are repeated, and their errors explain what the start waits for.
 		timeout := patience.Stretch(metadatarpc.CallTimeout, inst.StartTime)
 		inst.Metadata = metadatarpc.NewClientTimeout(conn, timeout)
-		inst.Voting = metadatarpc.NewVotingClient(conn, timeout)
+		inst.Voting = metadatarpc.NewVotingClientTimeout(conn, timeout)
 	case KindPartitioner:
 		inst.Partitioner = partitionerrpc.NewPacedClient(conn, process.Limit)
 	case KindObjects:
