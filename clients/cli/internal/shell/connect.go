@@ -1,6 +1,7 @@
 package shell
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -148,22 +149,30 @@ func HTTPPort(ctx context.Context, to *target.Target) string {
 	defer cancel()
 	all, _ := to.Addresses() // the client has accepted them
 	for _, at := range all {
-		request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+at+"/livez", nil)
-		if err != nil {
-			continue
-		}
-		request.Close = true
-		answer, err := http.DefaultClient.Do(request)
-		if err != nil {
-			continue
-		}
-		text, _ := io.ReadAll(io.LimitReader(answer.Body, 4)) // cut short, it is not ours
-		answer.Body.Close()
-		if string(text) == "ok\n" {
+		if answersHTTP(ctx, at) {
 			return at
 		}
 	}
 	return ""
+}
+
+// answersHTTP uses no http.Client, because that logs the greeting of a slow client port to the standard error.
+func answersHTTP(ctx context.Context, at string) bool {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", at)
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	if _, err := fmt.Fprintf(conn, "GET /livez HTTP/1.0\r\nHost: %s\r\n\r\n", at); err != nil {
+		return false
+	}
+	answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		return false
+	}
+	text, _ := io.ReadAll(io.LimitReader(answer.Body, 4)) // cut short, it is not ours
+	return string(text) == "ok\n"
 }
 
 // ClientPort is the advice if the HTTP port was given instead of the client port.
