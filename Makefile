@@ -3,7 +3,7 @@
 .DEFAULT_GOAL := build
 .PHONY: build run test lint help clean
 # The first two files define variables that the others use.
-include $(addprefix mk/,go.mk tools.mk tests.mk lint.mk dist.mk proto.mk chaos.mk bench.mk)
+include $(addprefix mk/,go.mk tools.mk tests.mk lint.mk dist.mk deploy.mk proto.mk chaos.mk bench.mk)
 
 build: ## build bin/trunkline-server and bin/trunkline; DEBUG=1 adds debug information
 	$(GO_BUILD) -o bin/trunkline-server ./server

@@ -2,13 +2,14 @@
 
 .PHONY: test-programs race-programs test-sim test-paused test-system test-combined test-long test-race test-release test-all test-cluster
 
-# The folder of a test decides its tier. The first tier has all folders that these four lists do not name.
+# The folder of a test decides its tier. The first tier has all folders that these five lists do not name.
 SIM      := $(patsubst %,server/internal/%/simtest,broker coordinator log/tier replication service service/sourcing) \
 	$(addprefix server/test/,cluster kafkawire permissions transcript harness/sim) \
 	plugins clients/go internal/schema protocol/kafkalog $(addprefix server/internal/,lint quorum)
 SYSTEM   := server/test/system server/test/bench plugins/storage/crashtest $(addprefix plugins/metadata/,zookeeper etcd metadatatest)
 COMBINED := server/test/combined
 RELEASE  := server/test/release
+DEPLOY   := server/test/deploy
 # The second tier repeats these folders with the race detector.
 RACED    := $(addprefix server/internal/,broker cluster coordinator front/text log peer replication service) \
 	$(addprefix server/test/,cluster kafkawire) clients/go plugins/host plugins/storage/logdir plugins/storage/stream
@@ -16,7 +17,7 @@ RACED    := $(addprefix server/internal/,broker cluster coordinator front/text l
 # packages lists the packages with tests in the folders $(1), except those in the folders $(2).
 packages = $$($(GO) list -e -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(1:%=./%/...) \
 	$(if $(2),| grep -Ev '^$(MODULE)/($(subst $() ,|,$(2)))(/|$$)'))
-FIRST_TIER = $(call packages,.,$(SIM) $(SYSTEM) $(COMBINED) $(RELEASE)) ./$(COMBINED)/model
+FIRST_TIER = $(call packages,.,$(SIM) $(SYSTEM) $(COMBINED) $(RELEASE) $(DEPLOY)) ./$(COMBINED)/model
 
 # Many tests mostly wait, so more of them run at once than there are cores. TESTFLAGS='-run Name -v' adds flags.
 TESTJOBS  ?= 4
