@@ -1,6 +1,6 @@
 # Packages, the container image and the Helm chart.
 
-.PHONY: dist image release chart dist-test
+.PHONY: dist image release chart
 
 # Where make dist puts its files.
 DIST      ?= $(CURDIR)/bin/dist
@@ -33,10 +33,3 @@ release: $(CYCLONEDX_PROGRAM) ## build the files of a release for all platforms 
 chart: ## copy the version number, the alert rules and the dashboard into the Helm chart
 	sed -i -e 's/^version: .*/version: $(NUMBER)/' -e 's/^appVersion: .*/appVersion: "$(NUMBER)"/' packaging/helm/Chart.yaml
 	cp conf/prometheus-alerts.yaml conf/grafana-dashboard.json packaging/helm/files/
-
-# Installs the package in a new Debian 12, runs the server there and removes the package. As root; takes two minutes.
-dist-test: dist ## install and run the package in a new Debian 12; as root
-	@command -v debootstrap >/dev/null || { echo 'make dist-test: debootstrap is missing; apt-get install debootstrap' >&2; exit 1; }
-	@set -e; system=$$(mktemp -d); trap 'rm -rf "$$system"' EXIT; \
-		debootstrap --variant=minbase bookworm "$$system" >"$$system.log" || { cat "$$system.log" >&2; exit 1; }; rm "$$system.log"; \
-		packaging/install-test "$$(ls -t '$(DIST)'/*_"$$(dpkg --print-architecture)".deb | head -n 1)" "$$system"

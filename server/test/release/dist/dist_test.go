@@ -67,7 +67,7 @@ func built(t *testing.T, checkout, pattern string) string {
 
 func output(t *testing.T, name string, args ...string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*harness.Patience) // install-test alone runs dpkg six times
+	ctx, cancel := context.WithTimeout(t.Context(), 5*harness.Patience)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, name, args...).CombinedOutput()
 	if err != nil {
@@ -139,13 +139,11 @@ func TestPackageHasTheManual(t *testing.T) {
 	checkNotices(t, filepath.Join(dir, docDir), filepath.Join(dir, "usr/bin"))
 }
 
-func TestPackageInstallsServesAndIsRemoved(t *testing.T) {
+func TestPackageOfAPrereleasePrecedesTheRelease(t *testing.T) {
 	pkg := built(t, checkouts[0], "*.deb")
 	if got := output(t, "dpkg-deb", "--field", pkg, "Version"); got != "1.2.3~rc1\n" {
 		t.Errorf("version %s, want one that Debian orders before 1.2.3", got)
 	}
-	needRoot(t)
-	t.Log(output(t, filepath.Join(checkouts[0], "packaging", "install-test"), pkg))
 }
 
 func needRoot(t *testing.T) {

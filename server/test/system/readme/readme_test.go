@@ -131,7 +131,7 @@ var runElsewhere = map[string]string{
 	"docs/guides/cluster.md":    "system/cluster",
 	"docs/guides/plugins.md":    "system/cluster",
 	"docs/guides/erase.md":      "system/standby",
-	"docs/guides/containers.md": "release/dist",
+	"docs/guides/containers.md": "deploy/inside",
 	"docs/guides/kubernetes.md": "release/kubernetes",
 	"docs/guides/sso.md":        "release/login",
 	"docs/guides/java.md":       "release/guides",
