@@ -127,11 +127,28 @@ func TestReloadAbandonsStartThatHangs(t *testing.T) {
 
 func TestRestartThatHangsIsRepeatedSoonWithMoreTime(t *testing.T) {
 	t.Parallel()
-	r := record(specOf("probe", shortDir(t)), Options{BackoffMin: time.Millisecond, BackoffMax: time.Millisecond})
+	const firstLimit = 10 * time.Millisecond
+	var r *running
+	starts := 0
+	spec := specOf("held", shortDir(t))
+	spec.Files = func() ([]*os.File, error) { // only the second start hangs
+		starts++
+		held, release, err := os.Pipe()
+		if starts == 2 {
+			t.Cleanup(func() { _ = release.Close() })
+		} else {
+			_ = release.Close()
+		}
+		if starts == 3 && r.nextLimit() <= firstLimit {
+			t.Errorf("the start after a timeout has only %v", r.nextLimit())
+		}
+		return []*os.File{held}, err
+	}
+	r = record(spec, Options{BackoffMin: time.Millisecond, BackoffMax: time.Millisecond})
 	if err := r.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	r.restartLimit = time.Microsecond // no start succeeds until the limit has grown
+	r.restartLimit = firstLimit
 	r.run(t)
 	r.latest().Kill(ErrHung)
 	eventually(t, "the plugin runs again", func() bool { return r.latest().Number() > 1 })
