@@ -22,7 +22,7 @@ $(GUEST)/root.img: server/test/deploy/build-root | deploy-tools
 $(GUEST)/$(PREVIOUS_RELEASE).deb:
 	rm -rf $(GUEST)/previous && mkdir -p $(GUEST)/previous
 	git archive $(PREVIOUS_RELEASE) | tar -x -C $(GUEST)/previous
-	cd $(GUEST)/previous && MAKEFLAGS= GOFLAGS='$(COMPILE_FLAGS)' $(MAKE) dist GOARCH=amd64
+	cd $(GUEST)/previous && MAKEFLAGS= GOFLAGS='$(COMPILE_FLAGS)' make dist GOARCH=amd64
 	mv $(GUEST)/previous/bin/dist/*.deb $@
 	rm -r $(GUEST)/previous
 
