@@ -30,7 +30,7 @@ func run(args []string, out io.Writer) error {
 		return writeRoots(out)
 	}
 	if len(args) < 4 || args[0] != "archive" {
-		return errors.New("usage: image roots, or image archive NAME SECONDS ARCH...")
+		return errors.New("usage: image roots, or image archive NAME SECONDS ARCH [ARCH]")
 	}
 	seconds, err := strconv.ParseInt(args[2], 10, 64)
 	if err != nil {
