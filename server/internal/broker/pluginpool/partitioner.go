@@ -217,7 +217,8 @@ func (up *partitionerInstance) assign(ctx context.Context, until time.Time, r pa
 	defer close(done)
 	defer time.AfterFunc(lateTime, func() {
 		for seen := int64(-1); seen != up.answers.Load(); {
-			if seen = up.answers.Load(); !patience.Wait(done, up.inst.PID, patience.Stretch(hangTime, up.inst.StartTime)) {
+			seen = up.answers.Load()
+			if !patience.Wait(done, up.inst.PID, patience.Stretch(hangTime, up.inst.StartTime)) {
 				return
 			}
 		}
