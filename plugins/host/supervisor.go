@@ -32,7 +32,7 @@ type Supervisor struct {
 	opt       Options
 	log       *slog.Logger
 	now       func() time.Time  // measures the starts
-	versions  []int             // of the plugin protocol; immutable
+	versions  []int             // supported versions of the plugin protocol; immutable
 	reloads   chan chan<- error // requests for a reload; Run sends the result to the received channel
 	impatient chan struct{}     // a reload sends to it to end a start that is overdue
 	over      chan struct{}     // closed when Run has returned or Start has failed

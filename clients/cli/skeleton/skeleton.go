@@ -59,7 +59,7 @@ func name() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,23
 type Plugin struct {
 	Kind, Name  string
 	Checkout    string // of Trunkline, absolute; empty: Go downloads the module
-	Version     string // of Trunkline's module; empty: the first build selects the latest version
+	Version     string // required version of Trunkline's module; if empty, the first build selects the latest version
 	Lang        string // empty: Go
 	Interpreter string // for the first line of a script; empty: DefaultInterpreter
 }

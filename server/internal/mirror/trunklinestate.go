@@ -21,7 +21,7 @@ type followedState struct {
 	checked time.Time // when the round of that attempt began
 	dueAt   time.Time
 	groups  []*followedGroup
-	sent    map[string]sentGroup // by the id of the group
+	sent    map[string]sentGroup // last state sent for each group id
 	// unknown has the ids of local groups and users of which the source knows nothing.
 	unknown map[string]bool
 

@@ -19,7 +19,7 @@ import (
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 
-// cluster tells clients how to connect. They keep their other defaults.
+// cluster has the addresses and credentials for clients. All other client options keep their defaults.
 type cluster struct {
 	url, kafka string      // addresses, separated by commas
 	password   string      // for the user admin; empty without users
