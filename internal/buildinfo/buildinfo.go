@@ -14,7 +14,7 @@ import (
 //go:embed VERSION
 var number string
 
-// Version returns the version that the linker has set, or that of a module installed with "go install …@latest".
+// Version returns the version that the linker has set, or else the tag that was built or installed.
 // Otherwise it returns the number in the file VERSION, followed by the commit if Go has recorded it: 1.2.3+822e956abcde.
 func Version(linked string) string {
 	info, _ := debug.ReadBuildInfo()
@@ -32,15 +32,18 @@ func Commit() string {
 	return "unknown"
 }
 
-// Module returns the version under which Go can download the module again, or "" if the program was not built from a
-// downloaded module.
+// Module returns the version under which Go can download the module again, or "" if the program was built neither
+// from a downloaded module nor from a tag.
 func Module() string {
 	info, _ := debug.ReadBuildInfo()
 	return module(info)
 }
 
 func module(info *debug.BuildInfo) string {
-	if info == nil || info.Main.Version == "(devel)" || setting(info, "vcs.revision") != "" {
+	if info == nil || info.Main.Version == "(devel)" || setting(info, "vcs.modified") == "true" {
+		return ""
+	}
+	if setting(info, "vcs.revision") != "" && pseudo.MatchString(info.Main.Version) { // the commit may exist only in that clone
 		return ""
 	}
 	return info.Main.Version

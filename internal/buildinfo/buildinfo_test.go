@@ -19,7 +19,8 @@ func TestVersion(t *testing.T) {
 		{"checkout", "", "v0.0.0-20261218183747-822e956abcde", rev, "false", own + "+822e956abcde"},
 		{"checkout behind a tag", "", "v1.2.4-0.20261218183747-822e956abcde", rev, "false", own + "+822e956abcde"},
 		{"checkout with changes", "", "v0.0.0-20261218183747-822e956abcde+dirty", rev, "true", own + "+822e956abcde.dirty"},
-		{"checkout of a tag", "", "v1.2.3", rev, "false", own + "+822e956abcde"},
+		{"checkout of a tag", "", "v1.2.3", rev, "false", "1.2.3"},
+		{"checkout of a tag with changes", "", "v1.2.3+dirty", rev, "true", own + "+822e956abcde.dirty"},
 		{"checkout, no version derived", "", "(devel)", rev, "false", own + "+822e956abcde"},
 		{"sources without Git's files", "", "(devel)", "", "", own},
 		{"nothing recorded", "", "", "", "", own},
@@ -32,7 +33,8 @@ func TestVersion(t *testing.T) {
 			if got := version(test.linked, info); got != test.want {
 				t.Errorf("%q, want %q", got, test.want)
 			}
-			if got := module(info); (got != "") != strings.HasPrefix(test.name, "go install") || got != "" && got != test.module {
+			isKnown := strings.HasPrefix(test.name, "go install") || test.name == "checkout of a tag"
+			if got := module(info); (got != "") != isKnown || got != "" && got != test.module {
 				t.Errorf("module %q", got)
 			}
 		})
