@@ -48,7 +48,7 @@ jobs:
           name: release
       - run: >-
           gh release create "$GITHUB_REF_NAME" ./* --repo "$GITHUB_REPOSITORY" --verify-tag
-          --title "Trunkline ${GITHUB_REF_NAME#v}"
+          --prerelease=${{ contains(github.ref_name, '-') }} --title "Trunkline ${GITHUB_REF_NAME#v}"
           --notes "See the [changelog]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md)."
         env:
           GH_TOKEN: ${{ github.token }}

@@ -12,8 +12,9 @@ import (
 	"os"
 	"path"
 	"slices"
-	"strings"
 	"time"
+
+	"github.com/distribution/reference"
 )
 
 // archive is a tar file whose entries have one time.
@@ -130,9 +131,11 @@ func (l layout) addImage(im *image, tag string) (docker, oci object, err error) 
 // the tags in Docker's format, which has no index, end in the architecture. A single architecture gets no OCI layout,
 // because podman would prefer that format, which has no health check.
 func writeArchive(out io.Writer, name string, images []*image) error {
-	if !strings.Contains(path.Base(name), ":") {
-		name += ":latest"
+	full, err := reference.ParseDockerRef(name)
+	if err != nil {
+		return fmt.Errorf("the image name %q: %w", name, err)
 	}
+	name = reference.FamiliarString(full)
 	files := layout{}
 	var dockerEntries, ociEntries []object
 	for _, im := range images {
@@ -150,7 +153,7 @@ func writeArchive(out io.Writer, name string, images []*image) error {
 	files["manifest.json"] = encode(dockerEntries)
 	if len(images) > 1 {
 		index := files.addList("index.v1+json", object{"manifests": ociEntries})
-		index["annotations"] = object{"org.opencontainers.image.ref.name": name}
+		index["annotations"] = object{"org.opencontainers.image.ref.name": name, "io.containerd.image.name": full.String()}
 		files["index.json"] = encode(object{"schemaVersion": 2, "manifests": []object{index}})
 		files["oci-layout"] = encode(object{"imageLayoutVersion": "1.0.0"})
 	}

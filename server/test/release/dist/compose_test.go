@@ -25,7 +25,7 @@ type composeService struct {
 func readCompose(t *testing.T, file string) map[string]composeService {
 	t.Helper()
 	var project struct{ Services map[string]composeService }
-	path := filepath.Join(checkouts[0], "packaging", "compose", file)
+	path := filepath.Join(checkout, "packaging", "compose", file)
 	decode(t, output(t, "env", "TRUNKLINE_CLUSTER_SECRET=0123456789abcdef", testenv.Program(t, "docker-compose"), "-f", path, "config", "--format", "json"),
 		&project)
 	return project.Services

@@ -1,5 +1,5 @@
 // Package dist tests "make dist", "make image", "make release" and the Compose files. It builds from copies of the sources
-// without Git's files, installs the Debian package in a copy of this system, and runs the image in namespaces.
+// without Git's files. The tests in server/test/deploy install the Debian package and run the image.
 package dist
 
 import (
@@ -17,8 +17,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 )
 
-// checkouts has the copy of the sources in which the packages were built.
-var checkouts [1]string
+// checkout is the copy of the sources in which the packages were built.
+var checkout string
 
 const version = "v1.2.3-rc1"
 
@@ -34,8 +34,8 @@ func run(m *testing.M) int {
 		panic(err)
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	checkouts[0] = filepath.Join(dir, "one")
-	if err := inCheckout(checkouts[0], copySources+`make -j1 -C "$0" dist image ENGINE=none DIST="$0/bin/dist" VERSION="$1"`); err != nil {
+	checkout = filepath.Join(dir, "one")
+	if err := inCheckout(checkout, copySources+`make -j1 -C "$0" dist image ENGINE=none DIST="$0/bin/dist" VERSION="$1"`); err != nil {
 		_, _ = fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
@@ -78,7 +78,7 @@ func output(t *testing.T, name string, args ...string) string {
 
 func TestArchiveRunsWhereItIsUnpacked(t *testing.T) {
 	dir := t.TempDir()
-	output(t, "tar", "-C", dir, "--strip-components=1", "-xzf", built(t, checkouts[0], "*.tar.gz"))
+	output(t, "tar", "-C", dir, "--strip-components=1", "-xzf", built(t, checkout, "*.tar.gz"))
 	for _, name := range []string{"LICENSE", "conf/trunkline-full.yaml", "conf/cluster/trunkline.yaml", "service/trunkline.service", "service/trunkline.yaml"} {
 		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
 			t.Error(err)
@@ -99,7 +99,7 @@ func TestArchiveRunsWhereItIsUnpacked(t *testing.T) {
 // checkPages checks that a directory has the whole manual, and that its links work there.
 func checkPages(t *testing.T, dir string) {
 	t.Helper()
-	for _, page := range manual.Pages(os.DirFS(checkouts[0])) {
+	for _, page := range manual.Pages(os.DirFS(checkout)) {
 		if _, err := os.Stat(filepath.Join(dir, page)); err != nil {
 			t.Error(err)
 		}
@@ -134,21 +134,14 @@ const docDir = "usr/share/doc/trunkline"
 
 func TestPackageHasTheManual(t *testing.T) {
 	dir := t.TempDir()
-	output(t, "dpkg-deb", "--extract", built(t, checkouts[0], "*.deb"), dir)
+	output(t, "dpkg-deb", "--extract", built(t, checkout, "*.deb"), dir)
 	checkPages(t, filepath.Join(dir, docDir))
 	checkNotices(t, filepath.Join(dir, docDir), filepath.Join(dir, "usr/bin"))
 }
 
 func TestPackageOfAPrereleasePrecedesTheRelease(t *testing.T) {
-	pkg := built(t, checkouts[0], "*.deb")
+	pkg := built(t, checkout, "*.deb")
 	if got := output(t, "dpkg-deb", "--field", pkg, "Version"); got != "1.2.3~rc1\n" {
 		t.Errorf("version %s, want one that Debian orders before 1.2.3", got)
-	}
-}
-
-func needRoot(t *testing.T) {
-	t.Helper()
-	if os.Getuid() != 0 {
-		harness.Missing(t, "only root can change the root directory")
 	}
 }

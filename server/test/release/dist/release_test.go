@@ -17,14 +17,14 @@ import (
 // TestReleaseIsCompleteAndReproducible builds the release twice. The second build has another directory, time, time zone and umask.
 func TestReleaseIsCompleteAndReproducible(t *testing.T) {
 	const script = `make -j1 -C "$0" release VERSION="$1"`
-	if err := inCheckout(checkouts[0], script); err != nil {
+	if err := inCheckout(checkout, script); err != nil {
 		t.Fatal(err)
 	}
 	another := filepath.Join(t.TempDir(), "another")
 	if err := inCheckout(another, "umask 077; export TZ=XYZ-9; "+copySources+script); err != nil {
 		t.Fatal(err)
 	}
-	dir := filepath.Join(checkouts[0], "bin/release")
+	dir := filepath.Join(checkout, "bin/release")
 	output(t, "diff", filepath.Join(dir, "SHA256SUMS"), filepath.Join(another, "bin/release/SHA256SUMS"))
 
 	t.Chdir(dir)
@@ -34,16 +34,18 @@ func TestReleaseIsCompleteAndReproducible(t *testing.T) {
 	files := []string{
 		chart, cli + "-darwin-amd64.tar.gz", cli + "-darwin-arm64.tar.gz", cli + "-windows-amd64.zip",
 		name + "-image.tar.gz", name + "-linux-amd64.tar.gz", name + "-linux-arm64.tar.gz", name + "-sbom.tar.gz",
-		"trunkline_1.2.3~rc1_amd64.deb", "trunkline_1.2.3~rc1_arm64.deb",
+		"trunkline_1.2.3-rc1_amd64.deb", "trunkline_1.2.3-rc1_arm64.deb",
 	}
 	if got := output(t, "sha256sum", "--check", "SHA256SUMS"); got != strings.Join(files, ": OK\n")+": OK\n" {
 		t.Fatalf("the release has these files:\n%swant %s", got, files)
 	}
 	for _, pattern := range []string{"*.tar.gz", "*.deb"} {
-		file := built(t, checkouts[0], pattern)
+		file := built(t, checkout, pattern)
 		output(t, "cmp", file, filepath.Base(file)) // the other tests examine the files of make dist
 	}
-	output(t, testenv.Program(t, "helm"), "template", "trunkline", chart)
+	if pods := output(t, testenv.Program(t, "helm"), "template", "trunkline", chart); !strings.Contains(pods, "trunkline:"+version) {
+		t.Errorf("the chart does not name the image of the release:\n%s", pods)
+	}
 
 	t.Chdir(t.TempDir())
 	output(t, "sh", "-ec", `for file in "$0"/*.tar.gz; do tar -xzf "$file"; done; python3 -m zipfile -e "$0"/*.zip .`, dir)
