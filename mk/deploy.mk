@@ -27,16 +27,13 @@ $(GUEST)/$(PREVIOUS_RELEASE).deb:
 	rm -r $(GUEST)/previous
 
 # The guest mounts this disk at /project.
-deploy-disk: export GOARCH := amd64
-deploy-disk: $(GUEST)/$(PREVIOUS_RELEASE).deb deploy-tools
+deploy-disk: $(GUEST)/$(PREVIOUS_RELEASE).deb deploy-tools release
 	rm -rf $(GUEST)/project $(GUEST)/project.img && mkdir -p $(GUEST)/project/bin/dist
-	$(MAKE) --no-print-directory dist DIST='$(CURDIR)/$(GUEST)/project/bin/dist'
-	$(MAKE) --no-print-directory image ENGINE=none
-	cp bin/dist/trunkline-image-amd64.tar $(GUEST)/project/bin/dist/
+	cp bin/release/*_amd64.deb bin/release/*-image.tar.gz $(GUEST)/project/bin/dist/
 	dpkg-deb --fsys-tarfile $(GUEST)/project/bin/dist/*.deb | tar -x -C $(GUEST)/project/bin --strip-components=3 ./usr/bin
 	cp -r --parents docs packaging/compose packaging/helm $(GUEST)/project/
 	cp $< $(GUEST)/project/previous.deb
-	CGO_ENABLED=0 $(GO) test $(COMPILE_FLAGS) -vet=off -c -o $(GUEST)/project/inside.test ./$(DEPLOY)/inside
+	CGO_ENABLED=0 GOARCH=amd64 $(GO) test $(COMPILE_FLAGS) -vet=off -c -o $(GUEST)/project/inside.test ./$(DEPLOY)/inside
 	mke2fs -q -t ext4 -d $(GUEST)/project $(GUEST)/project.img 2G
 
 test-deploy: $(GUEST)/root.img deploy-disk ## a tier of its own: systemd, Docker, Kubernetes, power cuts and the clock under QEMU; as root

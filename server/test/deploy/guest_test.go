@@ -7,6 +7,7 @@ package deploy
 import (
 	"bufio"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -69,7 +70,8 @@ func (g *guest) command(ctx context.Context) *exec.Cmd {
 const exitMark = "the test has exited with "
 
 // run boots the guest, runs a test of the package inside, and passes each line of the output to handle. It cuts the power
-// when the test has ended or handle returns false. Killing QEMU loses the guest's page cache.
+// when the test has ended or handle returns false. Killing QEMU loses the guest's page cache. After a cut, handle also gets
+// the remaining complete lines, which have the acknowledgements that are most at risk.
 func (g *guest) run(test, flags string, handle func(line string) (goesOn bool)) {
 	g.t.Helper()
 	ctx, cancel := context.WithTimeout(g.t.Context(), bootTimeMax)
@@ -88,22 +90,29 @@ func (g *guest) run(test, flags string, handle func(line string) (goesOn bool)) 
 	must(g.t, err)
 
 	hasPassed := false
-	lines := bufio.NewScanner(output)
-	lines.Buffer(nil, 1<<20)
-	for lines.Scan() {
-		if code, hasExited := strings.CutPrefix(lines.Text(), exitMark); hasExited {
+	lines := bufio.NewReader(output)
+	for {
+		line, err := lines.ReadString('\n')
+		if err != nil {
+			break
+		}
+		line = strings.TrimSuffix(line, "\n")
+		if code, hasExited := strings.CutPrefix(line, exitMark); hasExited {
 			if code != "0" || !hasPassed {
 				g.t.Fatalf("%s has not passed in the guest, and has the exit code %s", test, code)
 			}
 			return
 		}
-		hasPassed = hasPassed || strings.HasPrefix(lines.Text(), "--- PASS: "+test+" ")
-		if !handle(lines.Text()) {
-			return
+		hasPassed = hasPassed || strings.HasPrefix(line, "--- PASS: "+test+" ")
+		if !handle(line) {
+			cancel()
 		}
 	}
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return
+	}
 	console, _ := os.ReadFile(filepath.Join(g.dir, "console.log"))
-	g.t.Fatalf("the guest has stopped during %s (%v, %v); its console:\n%s", test, ctx.Err(), lines.Err(), console)
+	g.t.Fatalf("the guest has stopped during %s (%v); its console:\n%s", test, ctx.Err(), console)
 }
 
 // show copies a line of the guest to the test's output. The prefix hides the guest's results from go test.

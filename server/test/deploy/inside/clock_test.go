@@ -50,6 +50,7 @@ func TestClock(t *testing.T) {
 	payments := &payments{t: t, cluster: c}
 	firstToken := provider.Token("shop", nil)
 	checkToken(t, firstToken, true)
+	expect(t, "trunkline schedule ls JOBS", "…jobs.once…")
 
 	var offset time.Duration
 	for i, step := range []time.Duration{month, -month, -month, month} {

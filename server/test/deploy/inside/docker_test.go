@@ -15,11 +15,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/testcert"
 	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 )
 
 const (
-	imageArchive  = project + "/bin/dist/trunkline-image-amd64.tar"
 	composeServer = "docker compose -f packaging/compose/compose.yaml "
 	composeVoters = "docker compose -f packaging/compose/voters.yaml "
 )
@@ -28,7 +28,10 @@ func startDocker(t *testing.T, loadsImage bool) {
 	showOnFailure(t, `docker ps -a; for c in $(docker ps -aq); do docker inspect -f '{{json .State}}' $c; docker logs -n 50 $c; done`)
 	sh(t, "systemctl start docker")
 	if loadsImage {
-		sh(t, "docker load -i "+imageArchive)
+		install := openGuide(t, "install.md")
+		loaded := sh(t, strings.Replace(install.quote("docker load -i trunkline-VERSION-image.tar.gz"), "trunkline-VERSION", "bin/dist/*", 1))
+		name := regexp.MustCompile(`trunkline:.*-amd64`).FindString(loaded)
+		sh(t, strings.Replace(install.quote("docker tag NAME trunkline:latest"), "NAME", name, 1))
 	}
 }
 
@@ -46,6 +49,7 @@ func TestDocker(t *testing.T) {
 
 	startVoters(t)
 	checkDownAndUp(t, threeBrokers, composeVoters)
+	checkAnyUser(t)
 	checkMemoryLimit(t)
 }
 
@@ -65,6 +69,28 @@ func checkDownAndUp(t *testing.T, c cluster, compose string) {
 	expect(t, "docker volume ls -q", "")
 }
 
+// checkAnyUser runs the image as OpenShift does. The health check must pass despite TLS, logins and other ports.
+func checkAnyUser(t *testing.T) {
+	cert := testcert.NewCA(t).Server(t)
+	sh(t, fmt.Sprintf("install -D -m 440 -g 4242 -t /tls %s %s", cert.CertFile, cert.KeyFile))
+	writeFile(t, "user.env", `TRUNKLINE_TLS_CERT_FILE=/tls/cert.pem
+TRUNKLINE_TLS_KEY_FILE=/tls/key.pem
+TRUNKLINE_CA_FILE=/tls/cert.pem
+TRUNKLINE_AUTH_ADMIN=admin
+TRUNKLINE_AUTH_ADMIN_PASSWORD=open-sesame
+TRUNKLINE_URL=127.0.0.1:7000
+TRUNKLINE_USER=admin
+TRUNKLINE_PASSWORD=open-sesame
+`)
+	sh(t, `docker run -d --name any --user 1000730000:4242 --read-only --env-file user.env -v /tls:/tls:ro -v data:/var/lib/trunkline \
+		trunkline --listen :7000 --http :7001`)
+	awaitSuccess(t, "docker inspect -f '{{.State.Health.Status}}' any | grep -x healthy")
+	sh(t, "docker exec any trunkline pub greetings hello")
+	expect(t, "docker exec any trunkline sub greetings@earliest --exit 2>/dev/null", "hello")
+	sh(t, "docker stop -t 300 any")
+	expect(t, "docker wait any", "0")
+}
+
 const (
 	largeClients     = 40 // producers, and as many consumers; half of each use the Kafka protocol
 	largeRecordBytes = 900 << 10
@@ -80,6 +106,7 @@ func checkMemoryLimit(t *testing.T) {
 	writeFile(t, "limit.yaml", fmt.Sprintf("services: {trunkline: {mem_limit: %[1]sm, memswap_limit: %[1]sm}}", minimum[1]))
 	sh(t, composeServer+"-f limit.yaml up -d --wait")
 	group := "/sys/fs/cgroup/system.slice/docker-" + strings.TrimSpace(sh(t, composeServer+"ps -q")) + ".scope"
+	expect(t, "echo $(($(cat "+group+"/memory.max) >> 20))", minimum[1])
 	sh(t, "bin/trunkline -s "+oneServer.url+" topic create large --partitions 4")
 
 	note(t, "writing and reading large records")

@@ -50,8 +50,9 @@ func TestKubernetes(t *testing.T) {
 }
 
 func (r *release) install() {
-	// The guest is the only node.
-	writeFile(r.t, "values.yaml", strings.Replace(r.guide.file("values.yaml"), "spread: required", "spread: preferred", 1))
+	// The guest is the only node, and so slow that brokers lose sessions of the default length.
+	changes := strings.NewReplacer("spread: required", "spread: preferred", "config:\n", "config:\n  cluster: {session: 30s}\n")
+	writeFile(r.t, "values.yaml", changes.Replace(r.guide.file("values.yaml")))
 	r.guide.play("helm install")
 	r.awaitPods(3)
 	r.cluster = cluster{url: "trunkline.mq.svc:8765", kafka: "trunkline.mq.svc:9092"}

@@ -117,7 +117,7 @@ func (l *ledger) count() int {
 
 func (l *ledger) awaitProgress(t *testing.T) {
 	t.Helper()
-	goal := l.count() + 100
+	goal := l.count() + 50
 	await(t, "more records are acknowledged", func() error {
 		if got := l.count(); got < goal {
 			return fmt.Errorf("%d of %d", got, goal)

@@ -35,6 +35,8 @@ func TestSystemd(t *testing.T) {
 		t.Fatalf("the upgrade has kept %s", previous)
 	}
 	expect(t, "/proc/$("+mainPID+")/exe --version", current)
+	number, _, _ := strings.Cut(strings.Fields(current)[1], "+")
+	sh(t, "dpkg --compare-versions $(dpkg-query -W -f '${Version}' trunkline) lt "+number) // so the release is an upgrade
 	sh(t, "grep 'changed here' "+configFile)
 	expect(t, "trunkline sub orders --group billing --count 1 2>/dev/null", "second")
 	checkData(t)

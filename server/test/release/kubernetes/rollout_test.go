@@ -29,7 +29,8 @@ func brokerID(asked, p *pod) string {
 	return found[1]
 }
 
-// The rolling update waits only for the probes, and ignores their initial delay.
+// The guest of server/test/deploy tests the chart with voters, but has no image of ZooKeeper. The rolling update waits only
+// for the probes, and ignores their initial delay.
 func TestPodsStartTogetherAndAreReplacedWithoutAFailedRecord(t *testing.T) {
 	zookeepertest.Require(t)
 	n := newNetwork(t)
@@ -70,30 +71,6 @@ func TestPodsStartTogetherAndAreReplacedWithoutAFailedRecord(t *testing.T) {
 	for range 2 { // the second pod has the name of a removed broker
 		growAndShrink(first, newPod(n, m, "trunkline", len(brokers)))
 	}
-	load.finish(first)
-	t.Log(first.cli("doctor"))
-}
-
-func TestVotersStartTogetherAndAreReplacedWithoutAFailedRecord(t *testing.T) {
-	n := newNetwork(t)
-	m := render(t, "--set", "voters=3,tls.secretName=certificate")
-	ca := m.addCertificate(t, "certificate")
-	if _, found := m["StatefulSet/trunkline-zookeeper"]; found {
-		t.Error("the chart starts ZooKeeper")
-	}
-	brokers := startSet(n, m, "trunkline")
-	for _, p := range brokers {
-		p.awaitReady()
-	}
-	first := brokers[0]
-	first.cli("topic create " + topic + " --partitions 6")
-	load := startLoad(t, brokers, ca, m["Secret/trunkline"].Data["admin-password"])
-	load.awaitProgress()
-	for _, p := range slices.Backward(brokers) {
-		p.replace()
-	}
-	load.awaitProgress()
-	growAndShrink(first, newPod(n, m, "trunkline", len(brokers)))
 	load.finish(first)
 	t.Log(first.cli("doctor"))
 }

@@ -53,6 +53,12 @@ func TestServerAcceptsTheRenderedConfiguration(t *testing.T) {
 	}
 }
 
+func TestVotersNeedNoZooKeeper(t *testing.T) {
+	if _, found := render(t, "--set", "voters=3")["StatefulSet/trunkline-zookeeper"]; found {
+		t.Error("the chart starts ZooKeeper")
+	}
+}
+
 func TestChartRefusesWrongValues(t *testing.T) {
 	for values, want := range map[string]string{
 		"replica=3":                 "replica",
