@@ -68,7 +68,7 @@ func SilentAdvice(err error) string {
 	if _, unreached := errors.AsType[*net.OpError](err); unreached || !errors.Is(err, context.DeadlineExceeded) {
 		return ""
 	}
-	return "; a broker also stays silent while it waits for its voters or its metadata store, which its log shows" +
+	return "; a broker also stays silent while it waits for its plugins, its voters or its metadata store, which its log shows" +
 		"; a server with tls.handshake_first needs --tls-first, and this program cannot use the Kafka port or the WebSocket port"
 }
 
@@ -156,23 +156,33 @@ func HTTPPort(ctx context.Context, to *target.Target) string {
 	return ""
 }
 
-// answersHTTP uses no http.Client, because that logs the greeting of a slow client port to the standard error.
+// answersHTTP first sends an empty line, which only an HTTP server refuses. A client port that is merely slow would log a
+// request as a possible attack.
 func answersHTTP(ctx context.Context, at string) bool {
+	if _, isHTTP := askHTTP(ctx, at, "\r\n"); !isHTTP {
+		return false
+	}
+	body, _ := askHTTP(ctx, at, "GET /livez HTTP/1.0\r\nHost: "+at+"\r\n\r\n")
+	return body == "ok\n"
+}
+
+// askHTTP returns the first four bytes of the response's body.
+func askHTTP(ctx context.Context, at, request string) (body string, isHTTP bool) {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", at)
 	if err != nil {
-		return false
+		return "", false
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	if _, err := fmt.Fprintf(conn, "GET /livez HTTP/1.0\r\nHost: %s\r\n\r\n", at); err != nil {
-		return false
+	if _, err := io.WriteString(conn, request); err != nil {
+		return "", false
 	}
 	answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
-		return false
+		return "", false
 	}
 	text, _ := io.ReadAll(io.LimitReader(answer.Body, 4)) // cut short, it is not ours
-	return string(text) == "ok\n"
+	return string(text), true
 }
 
 // ClientPort is the advice if the HTTP port was given instead of the client port.
