@@ -64,7 +64,7 @@ func TestStartReportsCauseOfFailure(t *testing.T) {
 		{"has no implementation", "empty", Options{}, ErrExited, "exactly one implementation"},
 		{"prints garbage", "garbage", Options{}, ErrHandshake, `printed "Hello, I am a ?[31mplugin" first`},
 		{"prints without an end", "flood", Options{}, ErrHandshake, "must print nothing before"},
-		{"hangs", "hang", quick, ErrStartTimeout, "no working connection in time"},
+		{"hangs", "hang", quick, ErrStartTimeout, "no working connection in time ("},
 		{"does not answer", "deaf", quick, ErrStartTimeout, "no working connection in time"},
 		{"ends after its handshake", "faint", Options{}, ErrExited, "exit status 4 (its last output: all too much)"},
 		{"has another version", "version", Options{}, ErrProtocol, "the plugin speaks version 99, this host speaks 1;"},

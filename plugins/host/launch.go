@@ -74,7 +74,7 @@ func (s *Supervisor) launch(ctx context.Context, number uint64, limit time.Durat
 	inst := &Instance{number: number, proc: proc, exe: exe, doomed: make(chan struct{})}
 	inst.client = plugin.NewClient(s.clientConfig(proc, sockDir))
 
-	ctx, cancel := patience.WithTimeout(ctx, proc.pid, limit, ErrStartTimeout)
+	ctx, cancel := patience.WithTimeout(ctx, proc.pid, limit, fmt.Errorf("%w (%v)", ErrStartTimeout, limit.Round(time.Second)))
 	defer cancel()
 	begin := s.now()
 	err = connect(ctx, inst, s.spec)

@@ -18,10 +18,11 @@ func TestReloadReplacesTheProcess(t *testing.T) {
 		r := start(t, spec, Options{})
 		first := r.latest()
 		for n := uint64(2); n <= 4; n++ {
+			since := r.Status().Since
 			if err := r.Reload(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			if st := r.Status(); st.State != StateReady || st.PID != r.latest().PID() || st.Restarts != int(n-1) || st.LastError != "" {
+			if st := r.Status(); st.State != StateReady || st.PID != r.latest().PID() || st.Restarts != int(n-1) || st.LastError != "" || st.Since.Equal(since) {
 				t.Fatalf("overlap %v: status %+v", overlap, st)
 			}
 			ask(t, r.ready(t, n), "env")

@@ -199,7 +199,7 @@ func (s *Supervisor) show(inst *Instance) {
 // take makes an instance the current one after OnUp has succeeded.
 func (s *Supervisor) take(inst *Instance) {
 	s.inst, inst.readyAt = inst, time.Now()
-	s.update(func(st *Status) { st.State = StateReady })
+	s.update(func(st *Status) { st.State, st.Since = StateReady, inst.readyAt }) // a reload with overlap keeps the state
 	s.log.Info("plugin is ready", "kind", s.spec.Kind, "name", s.spec.Name, "pid", inst.PID(), "version", inst.version)
 }
 
@@ -329,7 +329,7 @@ func (s *Supervisor) Reload(ctx context.Context) error {
 // replace stops the running instance and starts a successor. On return s.inst is nil only if the successor did not
 // start.
 func (s *Supervisor) replace(ctx context.Context) error {
-	s.log.Info("plugin is reloaded", "kind", s.spec.Kind, "name", s.spec.Name, "pid", s.inst.PID())
+	s.log.Info("reloading a plugin", "kind", s.spec.Kind, "name", s.spec.Name, "pid", s.inst.PID())
 	if s.spec.Overlap {
 		return s.overlap(ctx)
 	}

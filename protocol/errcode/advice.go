@@ -134,9 +134,10 @@ var advice = map[Code]Advice{
 		"Reconnect in a moment, or connect to another server. The clients do this automatically."},
 	UnknownPlugin: {"The server has no built-in plugin of this kind and name, and plugins.<kind>.<name> is not configured.",
 		"trunkline plugin ls lists the plugins. Name one by kind and name, such as partitioner/murmur2."},
-	PluginNotReplaced: {"The plugin's new process was rejected: its file does not match the configured hash, " +
+	PluginNotReplaced: {"The plugin's new process is still starting, or was rejected: its file does not match the configured hash, " +
 		"its configuration is wrong, it exited immediately, or it would move record keys to other partitions.",
-		"The message gives the reason; trunkline plugin verify FILE shows a file's hash. If a partitioner would move keys, " +
+		"The message gives the reason. trunkline plugin ls shows when a slow start has ended, " +
+			"and trunkline plugin verify FILE shows a file's hash. If a partitioner would move keys, " +
 			"restore its previous version, or give the new version another name and alter the topic with accept_reorder=true."},
 	ChainBroken: {"Several PRODUCE requests were sent to a partition as a chain, " +
 		"and an earlier one failed. This request was not written, so that the order is kept.",

@@ -31,7 +31,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 	if err := s.openData(ctx); err != nil {
 		return err
 	}
-	s.health.isNot("starting: plugins are started and topics opened")
+	s.health.isNot("starting: waiting for the plugins and the topics; the log has the details")
 	begin := time.Now()
 	if err := s.startBroker(ctx); err != nil {
 		return err
