@@ -35,7 +35,7 @@ func Read(t testing.TB, file string) string {
 
 var (
 	fenced   = regexp.MustCompile("(?ms)^ *```.*?^ *```$")
-	codeSpan = regexp.MustCompile("`[^`]*`")
+	codeSpan = regexp.MustCompile("``.*?``|`[^`]*`")
 	link     = regexp.MustCompile(`\]\(([^)]*)\)`)
 	heading  = regexp.MustCompile(`(?m)^#+ (.*)$`)
 	notInID  = regexp.MustCompile(`[^\pL\pN_ -]`)
