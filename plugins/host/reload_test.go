@@ -22,7 +22,8 @@ func TestReloadReplacesTheProcess(t *testing.T) {
 			if err := r.Reload(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			if st := r.Status(); st.State != StateReady || st.PID != r.latest().PID() || st.Restarts != int(n-1) || st.LastError != "" || st.Since.Equal(since) {
+			if st := r.Status(); st.State != StateReady || st.PID != r.latest().PID() || st.Restarts != int(n-1) || st.LastError != "" ||
+				st.Since.Equal(since) {
 				t.Fatalf("overlap %v: status %+v", overlap, st)
 			}
 			ask(t, r.ready(t, n), "env")
