@@ -102,7 +102,9 @@ func (c *client) withKafka(ctx context.Context, step func(context.Context, *kgo.
 	if err != nil {
 		return err
 	}
-	defer k.Close()
+	closeClient := sync.OnceFunc(k.Close)
+	defer closeClient()
+	defer context.AfterFunc(ctx, closeClient)() // the end of ctx stops the client, but only Close fails its buffered records
 	return repeat(ctx, func(ctx context.Context) error { return step(ctx, k) })
 }
 

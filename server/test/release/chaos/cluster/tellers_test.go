@@ -121,9 +121,12 @@ func (b *bank) tellInKafka(ctx context.Context, name string, versions *kversion.
 		c := connectKafka(b.brokers, kgo.TransactionalID(p.id), kgo.TransactionTimeout(transferTimeout), kgo.MaxVersions(versions),
 			kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.ProduceRequestTimeout(3*time.Second),
 			kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.WithContext(b.t.Context()))
+		keepOpen := context.AfterFunc(b.t.Context(), c.Close) // only Close fails the buffered records of a stopped client
 		for pause(ctx, transferPause) && c.BeginTransaction() == nil && p.transfer(ctx, c) {
 		}
-		c.Close()
+		if keepOpen() {
+			c.Close()
+		}
 	}
 }
 
