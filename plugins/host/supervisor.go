@@ -198,7 +198,8 @@ func (s *Supervisor) show(inst *Instance) {
 
 // take makes an instance the current one after OnUp has succeeded.
 func (s *Supervisor) take(inst *Instance) {
-	s.inst, inst.readyAt = inst, time.Now()
+	s.inst = inst
+	inst.readyAt = time.Now()
 	s.update(func(st *Status) { st.State, st.Since = StateReady, inst.readyAt }) // a reload with overlap keeps the state
 	s.log.Info("plugin is ready", "kind", s.spec.Kind, "name", s.spec.Name, "pid", inst.PID(), "version", inst.version)
 }
