@@ -79,7 +79,10 @@ func output(t *testing.T, name string, args ...string) string {
 func TestArchiveRunsWhereItIsUnpacked(t *testing.T) {
 	dir := t.TempDir()
 	output(t, "tar", "-C", dir, "--strip-components=1", "-xzf", built(t, checkout, "*.tar.gz"))
-	for _, name := range []string{"LICENSE", "conf/trunkline-full.yaml", "conf/cluster/trunkline.yaml", "service/trunkline.service", "service/trunkline.yaml"} {
+	for _, name := range []string{
+		"LICENSE", "conf/trunkline-full.yaml", "conf/cluster/trunkline.yaml", "service/trunkline.service", "service/trunkline.yaml",
+		"packaging/compose/compose.yaml", "packaging/compose/voters.yaml",
+	} {
 		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
 			t.Error(err)
 		}
