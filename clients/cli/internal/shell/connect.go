@@ -72,8 +72,29 @@ func SilentAdvice(err error) string {
 		"; a server with tls.handshake_first needs --tls-first, and this program cannot use the Kafka port or the WebSocket port"
 }
 
-// Dial tries for ConnectPatience: the server may be starting, or busy with logins.
+// Dial tries for ConnectPatience: the server may be starting, or busy with logins. If a server has sent its greeting by
+// then, one of the machines is only slow, and a last attempt gets slowPatience.
 func Dial(ctx context.Context, to *target.Target, opts ...trunkline.Option) (*trunkline.Client, error) {
+	hasGreeted := watchGreetings(ctx, to)
+	c, err := dialRepeatedly(ctx, to, opts)
+	if !hasGreeted() || !errors.Is(err, trunkline.ErrConnect) || isRunning(err) {
+		return c, err
+	}
+	limit, cancel := context.WithTimeout(ctx, slowPatience)
+	defer cancel()
+	c, err = to.Dial(limit, opts...)
+	switch {
+	case err == nil:
+		return c, nil
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
+	case limit.Err() != nil:
+		err = fmt.Errorf("%w within %v, although the server has sent its greeting; check its load and its log", trunkline.ErrConnect, slowPatience)
+	}
+	return nil, &connectError{err}
+}
+
+func dialRepeatedly(ctx context.Context, to *target.Target, opts []trunkline.Option) (*trunkline.Client, error) {
 	limit, cancel := context.WithTimeout(ctx, ConnectPatience)
 	defer cancel()
 	var first error

@@ -44,6 +44,7 @@ type Shell struct {
 const (
 	ConnectPatience  = 5 * time.Second
 	ConnectPause     = 100 * time.Millisecond
+	slowPatience     = time.Minute // see Dial
 	greetingPatience = time.Second // how long a server may take to greet before the client looks for a reason
 	outputBytes      = 64 << 10
 )
