@@ -58,6 +58,13 @@ groups:
         annotations:
           summary: "{{ $value }} partitions are under-replicated"
           description: Run trunkline cluster info. trunkline_replica_lag_records shows whether a broker catches up.
+      - alert: TrunklineSlowDisk
+        expr: trunkline_slow_disk_lag_records >= 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is slow, and lags by {{ $value }} records"
+          description: Run trunkline doctor. Replace the disk if the lag grows, because publishes would pause after a crash of another broker.
       - alert: TrunklineReplicasFlapping
         expr: sum by (job) (changes(trunkline_isr_shrinks_total[30m])) > 10
         labels: {severity: warning}
@@ -78,7 +85,7 @@ groups:
           summary: "{{ $labels.instance }} has corrupt data that could not be repaired"
           description: Check its disk, and run trunkline doctor.
       - alert: TrunklineProblem
-        expr: trunkline_problems > 0
+        expr: trunkline_problems{kind!="disk_slow"} > 0
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -29,6 +29,7 @@ SYSTEM_PACKAGES = $(strip \
 	$(call unless-installed,curl,curl) \
 	$(call unless-installed,kcat,kcat) \
 	$(call unless-installed,openssl,openssl) \
+	$(call unless-installed,strace,strace) \
 	$(call unless-installed,protoc,protobuf-compiler) \
 	$(call unless-installed,mkfs.ext4,e2fsprogs) \
 	$(call unless-installed,mkfs.xfs,xfsprogs) \

@@ -83,6 +83,7 @@ type ClusterBroker struct {
 	Rack        string `json:"rack,omitempty"`
 	Draining    bool   `json:"draining,omitempty"`
 	Full        bool   `json:"full,omitempty"`       // its disk is nearly full, so it gets no replicas
+	SlowDisk    bool   `json:"slow_disk,omitempty"`  // the cluster avoids its disk, which is much slower than the others
 	Voter       string `json:"voter,omitempty"`      // "running", "joining" or "down" if the broker stores the metadata
 	Kafka       string `json:"kafka,omitempty"`      // HOST:PORT for Kafka's clients
 	KafkaMore   string `json:"kafka_more,omitempty"` // the same for the ports after the first, joined by commas

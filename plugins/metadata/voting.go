@@ -14,6 +14,7 @@ type Roster struct {
 	Cluster string
 	Self    int32   // the calling broker, which may become a voter in place of an earlier voter with this ID
 	Removed []int32 // the brokers that must not vote any more
+	Slow    []int32 // the brokers whose disks are much slower than the others, so that their voters should not lead
 }
 
 // Voter is a broker that holds a replica of the store.

@@ -70,8 +70,9 @@ type ClusterBroker struct {
 	Version     string `json:"version,omitempty"`
 	Rack        string `json:"rack,omitempty"`
 	Draining    bool   `json:"draining,omitempty"`
-	Full        bool   `json:"full,omitempty"`  // its disk is nearly full, so it gets no replicas
-	Voter       string `json:"voter,omitempty"` // "running", "joining" or "down" if the broker stores the metadata
+	Full        bool   `json:"full,omitempty"`      // its disk is nearly full, so it gets no replicas
+	SlowDisk    bool   `json:"slow_disk,omitempty"` // the cluster avoids its disk, which is much slower than the others
+	Voter       string `json:"voter,omitempty"`     // "running", "joining" or "down" if the broker stores the metadata
 
 	FollowerFetch bool `json:"follower_fetch,omitempty"` // it has kafka.follower_fetch
 }

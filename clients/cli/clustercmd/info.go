@@ -86,6 +86,9 @@ func describe(c *answer.Cluster) string {
 		if m.Full {
 			fmt.Fprintf(&b, "broker %d gets no replicas, because its disk is nearly full\n", m.ID)
 		}
+		if m.SlowDisk {
+			fmt.Fprintf(&b, "broker %d has a slow disk, so partitions continue without it where they can\n", m.ID)
+		}
 	}
 	if c.Moving > 0 {
 		fmt.Fprintf(&b, "partitions that move: %d; trunkline cluster moves shows them\n", c.Moving)

@@ -17,7 +17,9 @@ must also keep running. The exit code is 0 if it is safe, and 1 otherwise.
 A partition whose replication factor equals min.insync can never pass this check, so --wait does not wait for it. Use
 --allow-offline to accept that such partitions reject publishes while the broker is stopped. The same applies to a
 cluster with fewer than three voters, whose metadata is unavailable meanwhile. The /restartz endpoint on the
-broker's HTTP port runs the same check.`
+broker's HTTP port runs the same check.
+
+The check first brings a broker with a slow disk back into the in-sync replicas for a minute, which slows publishes.`
 
 func (s *Shell) restartCommand() *cobra.Command {
 	var of subject

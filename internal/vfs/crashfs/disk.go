@@ -3,6 +3,7 @@ package crashfs
 import (
 	"cmp"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -16,7 +17,7 @@ type DiskOptions struct {
 // and keeps no list of calls. It is safe for concurrent use. Its calls wait only for channels and timers, as
 // testing/synctest requires.
 type Disk struct {
-	syncTime time.Duration
+	syncTime atomic.Int64 // a time.Duration
 
 	mu       sync.Mutex // held during every call of fs, none of which waits
 	fs       *FS        // of the current boot
@@ -29,7 +30,8 @@ type Disk struct {
 
 // NewDisk returns a disk with nothing but its root.
 func NewDisk(o DiskOptions) *Disk {
-	d := &Disk{syncTime: o.SyncTime, space: space{size: cmp.Or(o.Bytes, unlimitedBytes)}, mounts: make(map[*Mount]bool)}
+	d := &Disk{space: space{size: cmp.Or(o.Bytes, unlimitedBytes)}, mounts: make(map[*Mount]bool)}
+	d.syncTime.Store(int64(o.SyncTime))
 	d.bootLocked(New(Options{}))
 	return d
 }
@@ -71,6 +73,12 @@ func (d *Disk) Fill(left int64) (free func()) {
 		defer d.mu.Unlock()
 		d.space.filled -= taken
 	})
+}
+
+// Slow adds a delay to each sync until restore is called.
+func (d *Disk) Slow(delay time.Duration) (restore func()) {
+	d.syncTime.Add(int64(delay))
+	return sync.OnceFunc(func() { d.syncTime.Add(-int64(delay)) })
 }
 
 // Freeze blocks changes, syncs and probes until the thaw of every Freeze was called. Reads continue.

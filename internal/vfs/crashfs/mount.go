@@ -83,9 +83,9 @@ func get[T any](m *Mount, a access, call func() (T, error)) (result T, _ error) 
 
 // sync runs call when the time of a sync has passed.
 func (m *Mount) sync(call func() error) error {
-	if m.disk.syncTime > 0 {
+	if took := time.Duration(m.disk.syncTime.Load()); took > 0 {
 		select {
-		case <-time.After(m.disk.syncTime):
+		case <-time.After(took):
 		case <-m.closed:
 		}
 	}

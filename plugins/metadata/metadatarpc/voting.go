@@ -28,7 +28,7 @@ type votingClient struct {
 func (c votingClient) Voters(ctx context.Context, roster metadata.Roster) (voters []metadata.Voter, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	resp, err := c.rpc.Voters(ctx, &metadatapb.VotersRequest{Cluster: roster.Cluster, Broker: roster.Self, Removed: roster.Removed})
+	resp, err := c.rpc.Voters(ctx, &metadatapb.VotersRequest{Cluster: roster.Cluster, Broker: roster.Self, Removed: roster.Removed, Slow: roster.Slow})
 	if err != nil {
 		return nil, fromStatus(ctx, "voters", err)
 	}
@@ -44,7 +44,7 @@ type votingService struct {
 }
 
 func (s votingService) Voters(ctx context.Context, r *metadatapb.VotersRequest) (*metadatapb.VotersResponse, error) {
-	voters, err := s.impl.Voters(ctx, metadata.Roster{Cluster: r.GetCluster(), Self: r.GetBroker(), Removed: r.GetRemoved()})
+	voters, err := s.impl.Voters(ctx, metadata.Roster{Cluster: r.GetCluster(), Self: r.GetBroker(), Removed: r.GetRemoved(), Slow: r.GetSlow()})
 	if err != nil {
 		return nil, toStatus(err)
 	}

@@ -62,6 +62,7 @@ type ClusterState struct {
 	Forming      error            // why a new cluster creates no topics yet, or nil; it wraps ErrForming
 	LacksBrokers bool             // Forming is because too few have joined, and not only because they are still connecting
 	CatchingUp   error            // why this broker has not caught up since its start, or nil
+	SlowDisk     *SlowDisk        // nil unless the disk of this broker is slow
 	Lost         bool             // Away is because the store is empty, older or of another cluster
 	Members      []Member         // without the removed ones
 	Stalled      []string         // describes the moves that need an operator; only at the controller
@@ -86,7 +87,7 @@ func (m Member) Runs() bool { return m.Registered && m.Down == nil }
 
 // Placement returns the broker for the planner.
 func (m Member) Placement() placement.Broker {
-	b := placement.Broker{ID: m.ID, Rack: m.Rack, Full: m.Full}
+	b := placement.Broker{ID: m.ID, Rack: m.Rack, Full: m.Full || m.SlowDisk}
 	if m.Draining {
 		b.State = placement.Leaving
 	} else if !m.Runs() {

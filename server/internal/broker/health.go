@@ -31,6 +31,7 @@ const (
 	problemDiskFull       = "disk_full"
 	problemDiskFrozen     = "disk_frozen"
 	problemDiskFailed     = "disk_failed"
+	problemDiskSlow       = "disk_slow"
 	problemMissingFiles   = "missing_files"
 	problemReplica        = "offline_replicas"
 	problemInDoubt        = "restored_logs"
@@ -72,8 +73,8 @@ const ProblemAccess = "access"
 
 // ProblemKinds returns all kinds of problems.
 func ProblemKinds() []string {
-	return slices.Concat([]string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
-		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy,
+	return slices.Concat([]string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemDiskSlow, problemMissingFiles, problemReplica, problemInDoubt,
+		problemRefusing, problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy,
 		problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
 		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate,
 		problemOpenStore, problemRestoring, problemCleaner, problemLimits,
@@ -235,6 +236,7 @@ func (hc *HealthCheck) examineCluster(f *findings, state ClusterState) {
 		f.addError(problemForming, true, state.Forming,
 			"no topic can be created meanwhile; start the other brokers, or restart this one with a lower cluster.size")
 	}
+	hc.examineSpeed(f, state)
 	hc.examineEarly(f, state)
 	hc.examineDefaults(f, state)
 	if state.Lost {

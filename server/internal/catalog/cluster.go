@@ -195,8 +195,9 @@ type LiveBroker struct {
 	WebSocket   string             `json:"websocket,omitempty"`  // HOST:PORT for such clients
 	Level       int                `json:"level"`                // highest level that it supports
 	Software    string             `json:"version"`
-	Full        bool               `json:"full,omitempty"`    // its disk is nearly full
-	NoTier      bool               `json:"no_tier,omitempty"` // it has no tier.url; earlier versions do not announce that
+	Full        bool               `json:"full,omitempty"`      // its disk is nearly full
+	SlowDisk    bool               `json:"slow_disk,omitempty"` // the cluster avoids its disk
+	NoTier      bool               `json:"no_tier,omitempty"`   // it has no tier.url; earlier versions do not announce that
 	Session     metadata.SessionID `json:"-"`
 	// FollowerFetch means that it serves Kafka's clients as a follower. Earlier versions refuse them.
 	FollowerFetch bool `json:"follower_fetch,omitempty"`

@@ -41,6 +41,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/cluster/balance"
 	"github.com/trunkline-mq/trunkline/server/internal/cluster/interest"
 	"github.com/trunkline-mq/trunkline/server/internal/cluster/remote"
+	"github.com/trunkline-mq/trunkline/server/internal/cluster/slowdisk"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -56,6 +57,7 @@ const Level = broker.Level10
 // Options configure a Node.
 type Options struct {
 	Data          *datadir.Dir
+	Disk          *slowdisk.Monitor
 	Local         Local
 	Secrets       Secrets
 	TLS           *transport.TLS // nil: there is none
@@ -156,7 +158,7 @@ func New(o Options) (n *Node, err error) {
 	}
 	n.members = members{live: make(map[int32]catalog.LiveBroker), known: make(map[int32]string), absent: make(map[int32]time.Time),
 		listed: make(chan struct{}), controller: catalog.NoBroker, catchingUp: errUnregistered}
-	n.balancer = balance.New(n, o.Logger)
+	n.balancer = balance.New(n, o.Disk, o.Logger)
 	n.logs = remote.NewLogs(n.link)
 	n.own = remote.NewServer(
 		func(ctx context.Context, topicID string, id partition.ID) (*commitlog.Partition, *errcode.Error) {
@@ -182,6 +184,7 @@ func (n *Node) Self() catalog.BrokerIncarnation {
 // of its clients, which are still to come.
 func (n *Node) Start(b *broker.Broker, clients Clients, subjects *live.Router) {
 	n.broker = b
+	n.opt.Disk.Attach(n, b.Peers())
 	n.replicas.OnTruncation(b.Topics().NoteTruncation)
 	n.clients = clients
 	n.subjects = interest.New(subjects, n.mesh.Links, n.Self().Incarnation, n.log)
@@ -197,6 +200,20 @@ func (n *Node) Start(b *broker.Broker, clients Clients, subjects *live.Router) {
 // Replicas implements broker.Cluster.
 func (n *Node) Replicas() *replication.Manager { return n.replicas }
 
+// Disk returns the monitor of this broker's disk.
+func (n *Node) Disk() *slowdisk.Monitor { return n.opt.Disk }
+
+// recallTime is how long a broker that stops waits for the brokers with slow disks.
+const recallTime = 5 * time.Second
+
+// HandOver prepares the other brokers for the stop of this one, and makes them the leaders.
+func (n *Node) HandOver(ctx context.Context) {
+	if !n.opt.Disk.Recall(ctx, n.Self().Broker, recallTime) {
+		n.log.Warn("a broker with a slow disk is not in sync yet; after this stop, publishes may pause until it has caught up")
+	}
+	n.replicas.Leave(ctx)
+}
+
 // Register lets the other brokers know this one, which accepts connections by now.
 func (n *Node) Register() {
 	n.tasks.Go(func() { n.stayRegistered(n.ctx) })
@@ -208,6 +225,7 @@ func (n *Node) Register() {
 	n.tasks.Go(func() { n.watchName(n.ctx) })
 	n.tasks.Go(func() { n.watchAbsent(n.ctx) })
 	n.tasks.Go(func() { n.balancer.Run(n.ctx) })
+	n.tasks.Go(func() { n.opt.Disk.Run(n.ctx) })
 }
 
 // Balancer returns the part that chooses the brokers of existing partitions. Call it once, before Start.
@@ -243,6 +261,7 @@ func (n *Node) connect(me catalog.Broker) (err error) {
 		HasProcess:     n.hasProcess,
 		SaveCopy:       n.saveCopy,
 		FollowerFetch:  n.opt.FollowerFetch,
+		Survey:         n.opt.Disk.Survey,
 		Lost:           func() bool { return n.copies.Away() != nil },
 		Link:           func(id int32) *peer.Link { return n.fetches.Link(id) },
 		Remote:         func(p storage.Partition) commitlog.Remote { return n.Log(p, commitlog.NoLeader) },

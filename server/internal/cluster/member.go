@@ -117,12 +117,13 @@ func (n *Node) StoredSecret() []byte {
 	return n.storedSecret
 }
 
-// updateEntry stores in the broker's entry whether its disk is nearly full, and which plugins it has.
+// updateEntry stores in the broker's entry whether its disk is nearly full or slow, and which plugins it has.
 func (n *Node) updateEntry(ctx context.Context, entry *catalog.LiveBroker) {
 	next := *entry
 	next.Full = n.opt.Data.Room() < 0
+	next.SlowDisk = n.opt.Disk.IsAvoided()
 	next.Plugins = n.broker.Plugins().Usable()
-	if next.Full == entry.Full && slices.Equal(next.Plugins, entry.Plugins) {
+	if next.Full == entry.Full && next.SlowDisk == entry.SlowDisk && slices.Equal(next.Plugins, entry.Plugins) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, n.broker.Stretch(time.Second))

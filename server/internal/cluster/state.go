@@ -26,6 +26,7 @@ func (n *Node) ClusterState() broker.ClusterState {
 		Store: n.opt.Store.Name, Lost: lost != nil, Stalled: n.balancer.Stalled(),
 	}
 	v.Voters = n.voters
+	v.SlowDisk = n.opt.Disk.Verdict()
 	v.Forming = n.forming
 	v.LacksBrokers = n.forming != nil && len(n.roster) < n.expected
 	v.CatchingUp = n.catchingUp

@@ -43,6 +43,9 @@ func (n *Node) votingRoster() (r metadata.Roster) {
 	}
 	r.Cluster = n.opt.Data.ClusterID
 	r.Self = n.Self().Broker
+	if survey := n.opt.Disk.Survey(); survey != nil {
+		r.Slow = survey.Slow
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	r.Removed = n.removed

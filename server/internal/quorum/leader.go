@@ -75,6 +75,20 @@ func (v view) changes(members []membership, removed []int32) (all []change) {
 	return all
 }
 
+// leaveSlowDisk returns a handover if the leader's disk is slow, because every commit waits for that disk.
+func (v view) leaveSlowDisk(roster metadata.Roster) []change {
+	if !slices.Contains(roster.Slow, v.self.Broker) {
+		return nil
+	}
+	unfit := slices.Concat(roster.Slow, roster.Removed)
+	for _, m := range v.self.Health.Members {
+		if !m.Learner && v.runs(m.Name) && !slices.Contains(unfit, m.Name.broker()) {
+			return []change{{handOver, m}}
+		}
+	}
+	return nil
+}
+
 func (c change) apply(ctx context.Context, conn *grpc.ClientConn) (err error) {
 	cluster := pb.NewClusterClient(conn)
 	switch c.action {
@@ -99,7 +113,11 @@ func (n *node) lead(ctx context.Context, stepped signal) {
 		m := n.members.current.Load()
 		leads := m != nil && v.self.Health.Leader && v.self.Health.HasMajority
 		roster, _ := n.admission(v.self.Target)
-		if changes := v.changes(v.self.Health.Members, roster.Removed); leads && len(changes) > 0 {
+		changes := v.changes(v.self.Health.Members, roster.Removed)
+		if len(changes) == 0 {
+			changes = v.leaveSlowDisk(roster)
+		}
+		if leads && len(changes) > 0 {
 			n.changeMembers(ctx, v, changes)
 			m.due.raise()
 			_ = backoff.Sleep(ctx, stepEvery) // the loop checks ctx

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
 // three returns the view of the first of three new voters, a, b and c.
@@ -144,6 +146,19 @@ func TestLeaderChangesMembersWithoutLosingMajority(t *testing.T) {
 		{"its vote is needed, and another asks for one", func(v *view) { disconnectLast(v); join(v, "4-d") }, "[]"},
 	})
 	check(t, formed, after(1), []row{{"the leader is removed", func(*view) {}, "[{hand over to {2 2-b false}}]"}})
+}
+
+func TestLeaderWithASlowDiskHandsOver(t *testing.T) {
+	with := func(r metadata.Roster) func(view) any { return func(v view) any { return v.leaveSlowDisk(r) } }
+	check(t, formed, with(metadata.Roster{Slow: []int32{2}}), []row{{"a follower is slow", func(*view) {}, "[]"}})
+	check(t, formed, with(metadata.Roster{Slow: []int32{1}}), []row{
+		{"the leader is slow", func(*view) {}, "[{hand over to {2 2-b false}}]"},
+		{"the next member learns", func(v *view) { v.all[0].Health.Members[1].Learner = true }, "[{hand over to {3 3-c false}}]"},
+	})
+	check(t, formed, with(metadata.Roster{Slow: []int32{1, 2}}), []row{
+		{"the next member is slow too", func(*view) {}, "[{hand over to {3 3-c false}}]"},
+		{"the fast member is down", disconnectLast, "[]"},
+	})
 }
 
 func TestWarningsReportProblemsThatNeedAnOperator(t *testing.T) {

@@ -56,6 +56,10 @@ func (c *cluster) act() (name string, broker int, ok bool) {
 		a, i := alarmActions[c.random.IntN(len(alarmActions))], c.random.IntN(brokers)
 		return a.name, i, a.do(c, i)
 	}
+	if c.faults.surveys && c.random.IntN(16) == 0 {
+		i := c.random.IntN(brokers)
+		return "survey", i, c.survey(i)
+	}
 	n := c.random.IntN(actionWeights)
 	for _, a := range actions {
 		if n -= a.weight; n < 0 {

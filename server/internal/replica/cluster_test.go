@@ -30,6 +30,8 @@ type faults struct {
 	alarms             bool // brokers presume each other dead at random; this breaks no rule
 	alarmsBelowMinimum bool // a suspicion shrinks the in-sync set further
 	trustLease         bool // a registered leader answers reads at once
+
+	surveys bool // brokers take each other for slow at random; this breaks no rule
 }
 
 // stored is a record in a simulated log.

@@ -62,19 +62,20 @@ func (r *Replica) requestInSync(inSync []Incarnation) {
 	r.emit(ChangeInSync{Version: r.assignment.Version, InSync: inSync, Live: live})
 }
 
-// reviewFollowers adds followers that have caught up, and removes those that lag. The set does not shrink below the minimum:
-// the high watermark would not move then anyway, and the replicas that lag have all committed records.
+// reviewFollowers adds followers that have caught up, and removes those that lag or are set aside. The set does not shrink
+// below the minimum: the high watermark would not move then anyway, and the replicas that lag have all committed records.
 func (r *Replica) reviewFollowers(now time.Time) {
 	current := r.assignment.InSync
 	wanted := slices.Clone(current)
 	for _, broker := range r.assignment.Replicas {
 		p := r.leading.followers[broker]
-		if broker == r.me.Broker || p == nil || slices.Contains(current, p.incarnation) || !r.canJoin(p, now) {
+		if broker == r.me.Broker || p == nil || slices.Contains(current, p.incarnation) || !r.canJoin(p, now) || r.isSetAside(broker, now) {
 			continue
 		}
 		wanted = slices.DeleteFunc(wanted, func(one Incarnation) bool { return one.Broker == broker })
 		wanted = append(wanted, p.incarnation)
 	}
+	wanted = slices.DeleteFunc(wanted, func(one Incarnation) bool { return r.isSetAside(one.Broker, now) })
 	for len(wanted) > r.minInSync() || !r.follows(ruleKeepMinimum) {
 		i := r.slowest(wanted, now)
 		if i < 0 {
@@ -98,7 +99,7 @@ func (r *Replica) canJoin(p *progress, now time.Time) bool {
 // records with its next fetch. If the high watermark did not wait, it could always be ahead by the newest records.
 func (r *Replica) isJoining(p *progress, now time.Time) bool {
 	return p.incarnation != Incarnation{} && !r.change.refused && !r.lags(p, now) && now.Sub(p.fetched) <= r.settings.LagMax/4 &&
-		!slices.Contains(r.assignment.InSync, p.incarnation) && r.follows(ruleWait)
+		!slices.Contains(r.assignment.InSync, p.incarnation) && !r.isSetAside(p.incarnation.Broker, now) && r.follows(ruleWait)
 }
 
 func (r *Replica) lags(p *progress, now time.Time) bool {
@@ -121,11 +122,15 @@ func (r *Replica) slowest(set []Incarnation, now time.Time) int {
 func (r *Replica) countCurrent(now time.Time) int {
 	n := 0
 	for _, one := range r.assignment.InSync {
-		if p := r.leading.followers[one.Broker]; one == r.me || p != nil && !r.lags(p, now) {
+		if r.isCurrent(one, now) {
 			n++
 		}
 	}
 	return n
+}
+
+func (r *Replica) isCurrent(one Incarnation, now time.Time) bool {
+	return one == r.me || r.IsCaughtUp(one.Broker, now)
 }
 
 // Lagging returns the in-sync followers of a leader that do not count for min.insync, because they lag.

@@ -17,6 +17,11 @@ func (c *cluster) checkProgress() {
 		m := &c.machines[down]
 		m.replica, m.registered, m.io, m.change, m.published = nil, false, nil, nil, nil
 	}
+	for i := range brokers {
+		if c.faults.surveys && c.machines[i].replica != nil { // the disks recover
+			_ = c.step(i, Surveyed{})
+		}
+	}
 	c.limits = limits{epochs: 1000, records: 1000, ids: 1000}
 	before := c.ids
 	for range 100 {

@@ -83,6 +83,7 @@ type Replica struct {
 	assignment  Assignment // the newest known one
 	change      change
 	lease       time.Time // see Lease
+	survey      *Survey   // nil: no disk is slow
 	leading     leading   // only for a leader
 	following   following // only for a follower
 

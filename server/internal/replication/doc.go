@@ -24,6 +24,7 @@
 // the leader hands over to a replica without such trouble (disk.go). Readers wait only briefly for the
 // writer (commitlog/disk.go), and users take effect before they are marked on disk. A slow append triggers a write to
 // the data directory, which shows whether the whole disk hangs. A follower on such a disk leaves the in-sync set.
+// A disk that is only slow is judged by package cluster/slowdisk, whose survey each tick applies (slowdisk.go).
 //
 // # Replicas are cleaned
 //

@@ -33,7 +33,9 @@ type leading struct {
 	began         time.Time     // since when a handover is possible, and was not tried
 	healthy       time.Time     // when the partition last committed, or could not have done better elsewhere
 	searched      time.Time     // when it last searched a successor because of its disk
+	yielded       time.Time     // when it last queued a handover because its disk is slow
 	balance       balanceTimer
+	survey        *replica.Survey // that the state machine has
 }
 
 // trouble is the state of handovers and repairs. Guarded by driver.mu.
@@ -230,14 +232,17 @@ func (d *driver) hasSuccessor() bool {
 	return d.part.m.isLeased() && d.successor(d.part.assignment.Load(), replica.Incarnation{}) != replica.Incarnation{}
 }
 
+// drainMax is how long publishes wait before a handover that must take place. A dead follower has to leave the in-sync set
+// before the last records are committed.
+func (t Timing) drainMax() time.Duration { return min(t.LagMax+time.Second, t.Publish/2) }
+
 // catchUpTime is how long a broker that stops waits for a running replica to get in sync.
 const catchUpTime = 3 * time.Second
 
 // Leave hands over all partitions that this broker leads, as far as other replicas can take them. The broker continues
 // as a follower.
 func (m *Manager) Leave(ctx context.Context) {
-	// A dead follower must leave the in-sync set before the last records are committed.
-	h := handover{reason: "it is stopping", drain: min(m.opt.LagMax+time.Second, m.opt.Publish/2), force: true}
+	h := handover{reason: "it is stopping", drain: m.opt.drainMax(), force: true}
 	end := time.Now().Add(catchUpTime)
 	var all sync.WaitGroup
 	for _, p := range m.allParts() {

@@ -13,8 +13,8 @@ import (
 const (
 	// balanceAfter is how long the preferred leader must be in sync before it leads again.
 	balanceAfter = 30 * time.Second
-	// balanceParallel limits the handovers to preferred leaders. Publishes wait during a handover, so no more of them
-	// begin than the next write to the metadata store can complete.
+	// balanceParallel limits the handovers to preferred leaders and faster disks. Publishes wait during a handover, so no
+	// more of them begin than the next write to the metadata store can complete.
 	balanceParallel = catalog.PartChangesMax
 )
 
@@ -46,7 +46,7 @@ func (d *driver) preferredSuccessor() replica.Incarnation {
 		return replica.Incarnation{}
 	}
 	preferred, inSync := a.Entry(a.Replicas[0])
-	if !inSync || preferred == d.self || !m.lives(preferred) {
+	if !inSync || preferred == d.self || !m.lives(preferred) || m.opt.Survey().IsSlow(preferred.Broker) {
 		return replica.Incarnation{}
 	}
 	return preferred
@@ -55,10 +55,14 @@ func (d *driver) preferredSuccessor() replica.Incarnation {
 // reviewBalance queues a handover to the preferred leader when it is due.
 func (d *driver) reviewBalance(now time.Time) {
 	if d.leading.balance.observe(d.preferredSuccessor(), now) {
-		due := &d.part.m.due
-		due.balances.add(d.part.id)
-		due.balance.raise()
+		d.queueHandover()
 	}
+}
+
+func (d *driver) queueHandover() {
+	due := &d.part.m.due
+	due.balances.add(d.part.id)
+	due.balance.raise()
 }
 
 // balance carries out the queued handovers, until ctx ends.
@@ -68,7 +72,7 @@ func (m *Manager) balance(ctx context.Context) {
 	for m.due.balance.wait(ctx, time.Hour) {
 		for id := range m.due.balances.drain() {
 			handovers.Go(func() error {
-				m.handOverToPreferred(id)
+				m.handOverQueued(id)
 				return nil
 			})
 		}
@@ -76,7 +80,7 @@ func (m *Manager) balance(ctx context.Context) {
 	_ = handovers.Wait() // they return no errors
 }
 
-func (m *Manager) handOverToPreferred(id catalog.PartID) {
+func (m *Manager) handOverQueued(id catalog.PartID) {
 	d := m.driver(id)
 	if d == nil || !m.isLeased() {
 		return
@@ -87,6 +91,7 @@ func (m *Manager) handOverToPreferred(id catalog.PartID) {
 		if preferred := d.preferredSuccessor(); preferred != (replica.Incarnation{}) {
 			d.handOverIfBetter(handover{reason: "the preferred leader is in sync", to: preferred, drain: drainTime})
 		}
+		d.leaveSlowDisk()
 	})
 	if isRunning {
 		<-done

@@ -157,6 +157,7 @@ func (d *driver) tick(now time.Time) bool {
 		l.rested = false
 		l.healthy = now
 	}
+	d.applySurvey()
 	d.answerParked(true)
 	if !d.isBackingOff(now) { // a tick repeats a failed request
 		d.step(replica.Tick{})
@@ -166,7 +167,8 @@ func (d *driver) tick(now time.Time) bool {
 		d.leaveInSync()
 	}
 	d.reviewBalance(now)
-	return !d.reviewLeadership(now) && d.part.pendingAppend() == 0
+	yields := d.reviewSlowDisk(now)
+	return !d.reviewLeadership(now) && !yields && d.part.pendingAppend() == 0
 }
 
 // beginRest reports whether the replica rests now.

@@ -46,14 +46,14 @@ func (m *Manager) Trouble() (t Trouble) {
 }
 
 // OutOfSync returns the addresses of the partitions whose ISR lacks this incarnation of the broker. It leaves out
-// replicas that are being added, and partitions in which no running replica can lead.
+// replicas that are being added, partitions in which no running replica can lead, and those that a slow disk keeps up with.
 func (m *Manager) OutOfSync() (all []string) {
 	self := m.self()
 	for _, p := range m.allParts() {
 		a := p.assignment.Load()
 		isNeeded := slices.Contains(a.Replicas, self.Broker) && !slices.Contains(a.Adding, self.Broker)
 		isInSync := slices.Contains(a.InSync, self) && p.active.Load() != nil
-		if isNeeded && !isInSync && countLive(a, m.lives) > 0 {
+		if isNeeded && !isInSync && !p.keepsUpAside() && countLive(a, m.lives) > 0 {
 			all = append(all, p.served.Address())
 		}
 	}

@@ -100,6 +100,7 @@ func (s *Service) describeCluster(ctx context.Context, host string, port int) an
 			b.FollowerFetch = m.FollowerFetch
 			b.Draining = m.Draining
 			b.Full = m.Full
+			b.SlowDisk = m.SlowDisk
 			b.Voter = voterState(state, m.ID)
 		}
 		if m.Down != nil {
@@ -193,6 +194,9 @@ func (s *Service) checkReplicas(c *answer.Cluster, t *broker.Topic, lagging map[
 		if t.Set.Replicas <= 1 && at.Leader != noLeader || len(p.Running) >= max(t.Set.Replicas, 1) {
 			continue
 		}
+		if lacksOnlySlowDisks(c, p, t.Set.Replicas) && len(p.Running) >= a.State().InSyncWithoutSlow(p.MinInSync) {
+			continue // the problem disk_slow reports that once
+		}
 		p.MinInSync = a.State().MinInSync(p.MinInSync)
 		p.Missing = max(t.Set.Replicas-len(p.Replicas), 0)
 		c.Counts.UnderReplicated++
@@ -202,6 +206,17 @@ func (s *Service) checkReplicas(c *answer.Cluster, t *broker.Topic, lagging map[
 			c.BelowMinInSync = appendListed(c.BelowMinInSync, p)
 		}
 	}
+}
+
+// lacksOnlySlowDisks reports whether a partition would have all its replicas with those of running brokers with slow disks.
+func lacksOnlySlowDisks(c *answer.Cluster, p answer.PartitionReplicas, wanted int) bool {
+	n := len(p.Running)
+	for _, b := range c.Brokers {
+		if b.SlowDisk && b.State == answer.StateRunning && slices.Contains(p.Replicas, b.ID) && !slices.Contains(p.ISR, b.ID) {
+			n++
+		}
+	}
+	return n >= wanted
 }
 
 func appendListed[T any](list []T, one T) []T {

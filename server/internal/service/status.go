@@ -25,6 +25,8 @@ type Status struct {
 	StoredBytes              int64          // in its open logs, without the bucket
 	Problems                 map[string]int // by kind; it has all kinds
 	InCluster                bool
+	HasSlowDisk              bool
+	SlowDiskLag              int64 // committed records that the slow disk lacks
 	ReadLocal, ReadForwarded int64 // see commitlog.ReadCounts
 	Cleaner                  cleaner.Totals
 	Tier                     TierUsage // with the topics that the client may describe, the oldest backlog first
@@ -54,6 +56,7 @@ func (m Monitor) Status() (Status, *errcode.Error) {
 	for _, p := range m.broker.Health().Own().Problems {
 		s.Problems[p.Kind] += p.Count
 	}
+	s.SlowDiskLag, s.HasSlowDisk = m.broker.Health().SlowDiskLag()
 	return s, nil
 }
 

@@ -28,6 +28,7 @@ type broker = testcluster.Broker
 type fault struct {
 	name    string
 	inject  func(*world, *broker)
+	then    func(*world, *broker) // completes the fault after its step; may be nil
 	outage  outage
 	cluster bool // a lone server cannot have it
 	bridges bool // it needs a bridge
@@ -70,12 +71,38 @@ var faults = []*fault{
 	}},
 	{name: "full disk", outage: oneBroker | noSpace, disk: true, inject: func(w *world, b *broker) { w.repairWith(b.FillDisk(0)) }},
 	{name: "frozen disk", outage: oneBroker, disk: true, inject: func(w *world, b *broker) { w.repairWith(b.FreezeDisk()) }},
+	{name: "slow disk", outage: oneBroker, cluster: true, disk: true, inject: slowDown, then: func(*world, *broker) { pause(slowDiskTime) }},
+	{name: "crash beside a slow disk", outage: oneBroker, cluster: true, kills: true,
+		inject: func(w *world, b *broker) { slowDown(w, w.cluster.Others(b)[0]) },
+		then: func(_ *world, b *broker) {
+			pause(slowDiskTime)
+			b.Kill()
+		},
+	},
 	{name: "clock ahead", outage: anyOutage, inject: settingClock(year)},
 	{name: "clock behind", outage: anyOutage, inject: settingClock(-year)},
 	{name: "metadata away", outage: metadata, cluster: true, inject: func(w *world, _ *broker) {
 		w.cluster.Stores[0].Kill()
 		w.repairWith(w.cluster.Stores[0].Restart)
 	}},
+}
+
+// slowDiskTime is how long a cluster needs to step around a slow disk.
+const slowDiskTime = 10 * time.Second
+
+func slowDown(w *world, b *broker) { w.repairWith(b.SlowDisk(50 * time.Millisecond)) }
+
+// outlastSlowDisks waits until the cluster uses all disks again. After a relapse, that takes longer than other recoveries.
+func (w *world) outlastSlowDisks() {
+	for end := time.Now().Add(time.Hour); time.Now().Before(end); pause(slowDiskTime) {
+		var info struct{ Brokers []memberState }
+		c := w.asAdmin(w.topics[0])
+		_ = c.query("CLUSTER INFO", &info) // checkCluster follows
+		c.close()
+		if !slices.ContainsFunc(info.Brokers, func(m memberState) bool { return m.SlowDisk }) {
+			return
+		}
+	}
 }
 
 const year = 365 * 24 * time.Hour
@@ -245,6 +272,9 @@ func (w *world) awaitFault() {
 	}
 	close(f.due)
 	f.task.Wait()
+	if f.injury.then != nil {
+		f.injury.then(w, f.injury.victim)
+	}
 	w.fuse = nil
 	if len(w.active) == 0 {
 		w.since = time.Now()

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -178,6 +179,28 @@ func (s *Server) Freeze() (thaw func()) {
 			_ = syscall.Kill(pid, syscall.SIGCONT)
 		}
 	}
+}
+
+// DelaySyncs delays each fsync of the running server and its plugins, until restore is called or they end. It attaches
+// strace, which also makes their other system calls slower.
+func (s *Server) DelaySyncs(delay time.Duration) (restore func()) {
+	testenv.Root(s.t)
+	testenv.Program(s.t, "strace")
+	args := []string{
+		"-f", "-qq", "-o", os.DevNull, "-e", "trace=fsync,fdatasync", "-e", fmt.Sprint("inject=fsync,fdatasync:delay_enter=", delay.Microseconds()),
+		"-p", fmt.Sprint(s.PID()),
+	}
+	s.eachPlugin(func(_, _ string, pid int) { args = append(args, "-p", fmt.Sprint(pid)) })
+	tracer := exec.Command("strace", args...)
+	if err := tracer.Start(); err != nil {
+		s.t.Fatal(err)
+	}
+	restore = sync.OnceFunc(func() {
+		_ = tracer.Process.Signal(syscall.SIGTERM) // it may have ended with the server
+		_ = tracer.Wait()
+	})
+	s.t.Cleanup(restore)
+	return restore
 }
 
 // OverwritesInPlace reports whether a path is on ext4 or XFS, where a server uses its journal.

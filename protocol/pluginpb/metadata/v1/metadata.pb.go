@@ -1040,7 +1040,9 @@ type VotersRequest struct {
 	// The calling broker.
 	Broker int32 `protobuf:"varint,2,opt,name=broker,proto3" json:"broker,omitempty"`
 	// The brokers that must not vote any more.
-	Removed       []int32 `protobuf:"varint,3,rep,packed,name=removed,proto3" json:"removed,omitempty"`
+	Removed []int32 `protobuf:"varint,3,rep,packed,name=removed,proto3" json:"removed,omitempty"`
+	// The brokers whose disks are much slower than the others, so that their voters should not lead.
+	Slow          []int32 `protobuf:"varint,4,rep,packed,name=slow,proto3" json:"slow,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1092,6 +1094,13 @@ func (x *VotersRequest) GetBroker() int32 {
 func (x *VotersRequest) GetRemoved() []int32 {
 	if x != nil {
 		return x.Removed
+	}
+	return nil
+}
+
+func (x *VotersRequest) GetSlow() []int32 {
+	if x != nil {
+		return x.Slow
 	}
 	return nil
 }
@@ -1276,11 +1285,12 @@ const file_protocol_pluginpb_metadata_v1_metadata_proto_rawDesc = "" +
 	"\fRenewRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\"1\n" +
 	"\rRenewResponse\x12 \n" +
-	"\vnanoseconds\x18\x01 \x01(\x03R\vnanoseconds\"[\n" +
+	"\vnanoseconds\x18\x01 \x01(\x03R\vnanoseconds\"o\n" +
 	"\rVotersRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06broker\x18\x02 \x01(\x05R\x06broker\x12\x18\n" +
-	"\aremoved\x18\x03 \x03(\x05R\aremoved\"F\n" +
+	"\aremoved\x18\x03 \x03(\x05R\aremoved\x12\x12\n" +
+	"\x04slow\x18\x04 \x03(\x05R\x04slow\"F\n" +
 	"\x0eVotersResponse\x124\n" +
 	"\x06voters\x18\x01 \x03(\v2\x1c.trunkline.metadata.v1.VoterR\x06voters\"i\n" +
 	"\x05Voter\x12\x16\n" +

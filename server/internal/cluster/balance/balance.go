@@ -22,28 +22,31 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/cluster/slowdisk"
 	"github.com/trunkline-mq/trunkline/server/internal/placement"
 )
 
 // Settings can change while the broker runs.
 type Settings struct {
-	Automatic    bool          // even out the brokers, and replace dead ones, without a command
-	ReplaceAfter time.Duration // how long a broker may be dead before its replicas are rebuilt
-	Rate         int64         // bytes per second; 0: no limit
+	Automatic     bool          // even out the brokers, and replace dead ones, without a command
+	ReplaceAfter  time.Duration // how long a broker may be dead before its replicas are rebuilt
+	AvoidSlowDisk bool          // see slowdisk.Monitor.SetAvoid
+	Rate          int64         // bytes per second; 0: no limit
 }
 
 // Balancer plans the moves of one broker. It is safe for concurrent use.
 type Balancer struct {
 	cluster  broker.Cluster
 	broker   *broker.Broker
+	disks    *slowdisk.Monitor
 	log      *slog.Logger
 	settings atomic.Pointer[Settings]
 	stalled  atomic.Pointer[[]string]
 }
 
 // New returns a balancer that needs Attach and Tune before other calls, except Stalled.
-func New(c broker.Cluster, log *slog.Logger) *Balancer {
-	b := &Balancer{cluster: c, log: log}
+func New(c broker.Cluster, disks *slowdisk.Monitor, log *slog.Logger) *Balancer {
+	b := &Balancer{cluster: c, disks: disks, log: log}
 	b.stalled.Store(new([]string))
 	return b
 }
@@ -55,6 +58,7 @@ func (b *Balancer) Attach(to *broker.Broker) { b.broker = to }
 func (b *Balancer) Tune(s Settings) {
 	b.settings.Store(&s)
 	b.cluster.Replicas().SetMoveRate(s.Rate)
+	b.disks.SetAvoid(s.AvoidSlowDisk)
 }
 
 // Stalled describes the partitions that should move and do not. Only the controller knows them.

@@ -13,6 +13,7 @@ import (
 )
 
 // RestartCheck says whether all partitions keep accepting publishes, and the voters their majority, if a broker stops now.
+// It first recalls the brokers with slow disks, without which the check could never pass.
 func (b *Balancer) RestartCheck(ctx context.Context, r request.RestartCheck) (answer.RestartCheck, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTime/2) // an HTTP probe has five seconds
 	defer cancel()
@@ -20,6 +21,7 @@ func (b *Balancer) RestartCheck(ctx context.Context, r request.RestartCheck) (an
 		reason := "without the metadata store no leader can change, and no broker can start: " + errcode.Clean(away.Error())
 		return answer.RestartCheck{Broker: r.Broker, Reason: reason, Partitions: []answer.Obstacle{}}, nil
 	}
+	hasRecalled := b.disks.Recall(ctx, r.Broker, planTime/4)
 	s, err := b.freshSnapshot(ctx, true)
 	if err != nil {
 		return answer.RestartCheck{}, err
@@ -31,7 +33,11 @@ func (b *Balancer) RestartCheck(ctx context.Context, r request.RestartCheck) (an
 	for _, lag := range b.broker.Health().Cluster(ctx).Lagging {
 		lagging[lag.PartID] = lag.Brokers
 	}
-	return s.restartCheck(r, lagging), nil
+	check := s.restartCheck(r, lagging)
+	if check.Count > 0 && !hasRecalled {
+		check.Reason += "; a broker with a slow disk is still returning to the in-sync replicas"
+	}
+	return check, nil
 }
 
 func (s *snapshot) restartCheck(r request.RestartCheck, lagging map[catalog.PartID][]int32) answer.RestartCheck {

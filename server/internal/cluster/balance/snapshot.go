@@ -244,15 +244,15 @@ func (s *snapshot) propose(goal placement.Goal) ([]placement.Move, []placement.S
 		}
 	}
 	moves, more := placement.Plan(brokers, parts, goal)
-	return s.keepLeadersTiered(moves), append(stuck, more...)
+	return s.keepLeadersFit(moves), append(stuck, more...)
 }
 
-// keepLeadersTiered changes the moves that would make a broker without tier.url the preferred leader of a tiered
-// partition. The planner only keeps new replicas away from such a broker.
-func (s *snapshot) keepLeadersTiered(moves []placement.Move) (kept []placement.Move) {
+// keepLeadersFit changes the moves that would make an unfit broker the preferred leader. The planner only keeps new
+// replicas away from such a broker.
+func (s *snapshot) keepLeadersFit(moves []placement.Move) (kept []placement.Move) {
 	for _, m := range moves {
 		p := &s.parts[m.Partition]
-		first := slices.IndexFunc(m.To, p.mayLead)
+		first := slices.IndexFunc(m.To, func(id int32) bool { return s.isFitLeader(p, id) })
 		if first > 0 {
 			m.To[0], m.To[first] = m.To[first], m.To[0]
 		}
@@ -265,6 +265,11 @@ func (s *snapshot) keepLeadersTiered(moves []placement.Move) (kept []placement.M
 }
 
 func (p *part) mayLead(id int32) bool { return !slices.Contains(p.untiered, id) }
+
+// isFitLeader reports whether the planner may choose a leader. An operator may also choose one with a slow disk.
+func (s *snapshot) isFitLeader(p *part, id int32) bool {
+	return p.mayLead(id) && (s.isRemoved(id) || !s.member(id).SlowDisk)
+}
 
 func (s *snapshot) noteStuck(all []placement.Stuck) {
 	for _, one := range all {
@@ -279,7 +284,8 @@ func (s *snapshot) noteStuck(all []placement.Stuck) {
 
 // restoreLeader plans a handover to the first replica of a partition that stays where it is.
 func (s *snapshot) restoreLeader(p *part) {
-	p.handsOver = p.Target == nil && !p.isNew() && p.Leader != p.to[0] && p.mayLead(p.to[0]) && s.whyFixed(p) == nil && slices.Contains(s.current(p), p.to[0])
+	p.handsOver = p.Target == nil && !p.isNew() && p.Leader != p.to[0] && s.isFitLeader(p, p.to[0]) &&
+		s.whyFixed(p) == nil && slices.Contains(s.current(p), p.to[0])
 }
 
 // incoming returns the brokers of a target that lack a complete copy.

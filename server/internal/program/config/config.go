@@ -99,6 +99,7 @@ type Cluster struct {
 	Rack              string
 	NoAdvertise       bool // INFO has no connect_urls
 	Balance           bool
+	AvoidSlowDisk     bool
 	ReplaceAfter      time.Duration
 	MoveRate          int64 // bytes per second; 0: no limit
 

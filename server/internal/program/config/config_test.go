@@ -39,7 +39,7 @@ func defaults() Config {
 		Data: "./trunkline-data", Listen: "127.0.0.1:8765", HTTP: "127.0.0.1:8766", BrokerID: -1, Metadata: "embedded",
 		Zookeeper: Zookeeper{Chroot: "/trunkline", Session: 6 * time.Second}, Etcd: Etcd{Prefix: "/trunkline", CompactAfter: time.Hour, OperationsMax: 128},
 		Cluster: Cluster{
-			MetadataQuota: 2 << 30, Balance: true, ReplaceAfter: 30 * time.Minute, MoveRate: 50 << 20,
+			MetadataQuota: 2 << 30, Balance: true, AvoidSlowDisk: true, ReplaceAfter: 30 * time.Minute, MoveRate: 50 << 20,
 			Session: 6 * time.Second, SilenceTimeout: 2 * time.Second, ReplicaLagMax: 4 * time.Second,
 		},
 		TLS:    TLS{HandshakeFirst: "false", HandshakeTimeout: 10 * time.Second},

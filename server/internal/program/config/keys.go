@@ -106,6 +106,9 @@ func clusterKeys() []key {
 		{"cluster.move_rate", "50MiB", "",
 			"Maximum bytes per second that this broker sends, and receives, for replicas that move or are added. 0 means no limit.",
 			rate(func(c *Config) *int64 { return &c.Cluster.MoveRate })},
+		{"cluster.avoid_slow_disk", "on", "", "Whether this broker hands over its leaderships and leaves the in-sync replicas while its disk is much " +
+			"slower than the disks of the other brokers. See docs/reference/replication.md#slow-disks.",
+			onOff(func(c *Config) *bool { return &c.Cluster.AvoidSlowDisk })},
 
 		{"replica.lag.max", "4s", "",
 			"How long a follower may lag before the leader removes it from the in-sync replicas (ISR). Keep it below limits.publish_timeout.",

@@ -10,7 +10,7 @@ import (
 func reloadable() []string {
 	all := []string{
 		"http_profiles", "tls.cert_file", "tls.key_file", "tls.ca_file", "cluster.ca_file",
-		"cluster.balance", "cluster.replace_after", "cluster.move_rate", "cleaner.memory", "cleaner.rate",
+		"cluster.balance", "cluster.replace_after", "cluster.move_rate", "cluster.avoid_slow_disk", "cleaner.memory", "cleaner.rate",
 		"topics.auto_create", "topics.auto_create_max", "topics.defaults.partitions",
 		"limits.connections", "limits.subscriptions", "limits.pending", "limits.pending_total", "limits.write_deadline", "limits.transaction_timeout",
 		"limits.lame_duck_grace", "limits.lame_duck_spread", bridgesKey, mirrorsKey, "log.level", "auth.anonymous_user", "auth.timeout",

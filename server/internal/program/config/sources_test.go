@@ -55,7 +55,8 @@ zookeeper: {servers: ["zk1:2181", "zk2:2181"], chroot: /a/b, session: 3s, digest
 etcd: {prefix: /e, compact_after: 2h, max_txn_ops: 256, user: u, password: p, ca_file: /ca, cert_file: /c, key_file: /k}
 rack: r1
 tls: {cert_file: /tc, key_file: /tk, ca_file: /ta, handshake_first: true, allow_plain: true, handshake_timeout: 2s}
-cluster: {size: 3, secret_file: /s, old_secret_file: /o, ca_file: /ba, balance: off, replace_after: 1m, move_rate: 1MiB/s}
+cluster: {size: 3, secret_file: /s, old_secret_file: /o, ca_file: /ba, balance: off, replace_after: 1m, move_rate: 1MiB/s,
+  avoid_slow_disk: off}
 auth: {admin: root, admin_password: pw, anonymous_user: old, open_http: true, timeout: 3s}
 replica: {lag: {max: 7s}}
 topics: {auto_create: false, auto_create_max: 5, defaults: {partitions: 6}}
@@ -128,7 +129,7 @@ func TestEveryKeyCanBeSetEverywhere(t *testing.T) {
 		"TRUNKLINE_CLUSTER_SECRET=", "TRUNKLINE_CLUSTER_OLD_SECRET=", "TRUNKLINE_LIMITS_MEMORY=off",
 		"TRUNKLINE_ZOOKEEPER_CA_FILE=/za", "TRUNKLINE_ZOOKEEPER_CERT_FILE=/zc", "TRUNKLINE_ZOOKEEPER_KEY_FILE=/zk",
 		"TRUNKLINE_RACK=r1", "TRUNKLINE_CLUSTER_BALANCE=off", "TRUNKLINE_CLUSTER_SIZE=3",
-		"TRUNKLINE_CLUSTER_REPLACE_AFTER=1m", "TRUNKLINE_CLUSTER_MOVE_RATE=1MiB",
+		"TRUNKLINE_CLUSTER_REPLACE_AFTER=1m", "TRUNKLINE_CLUSTER_MOVE_RATE=1MiB", "TRUNKLINE_CLUSTER_AVOID_SLOW_DISK=off",
 		"TRUNKLINE_ZOOKEEPER_DIGEST=user:pass:word", "TRUNKLINE_CLUSTER_SECRET_FILE=/s", "TRUNKLINE_TOPICS_AUTO_CREATE=false",
 		"TRUNKLINE_TOPICS_AUTO_CREATE_MAX=5", "TRUNKLINE_TOPICS_DEFAULTS_PARTITIONS=6",
 		"TRUNKLINE_SUBJECTS_LIVE=live.>, a.*", "TRUNKLINE_LIMITS_CONNECTIONS=10", "TRUNKLINE_LIMITS_CONTROL_LINE=8KiB", "TRUNKLINE_LIMITS_PAYLOAD=64KiB",

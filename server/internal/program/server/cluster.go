@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
 	"github.com/trunkline-mq/trunkline/server/internal/cluster"
+	"github.com/trunkline-mq/trunkline/server/internal/cluster/slowdisk"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
@@ -43,6 +44,7 @@ func newNode(cfg config.Config, data *datadir.Dir, o cluster.Options) (*cluster.
 		return nil, err
 	}
 	o.Data = data
+	o.Disk = slowdisk.New(data, o.Logger)
 	o.Local = local(data, o.Logger)
 	o.Secrets = secrets
 	o.Size = cfg.Cluster.Size

@@ -71,7 +71,7 @@ func newLayers(cfg config.Config, data *datadir.Dir, o service.Options, front te
 // tune applies the settings that a reload may change.
 func (l *layers) tune(cfg config.Config, log *slog.Logger) {
 	if c := cfg.Cluster; l.balancer != nil {
-		l.balancer.Tune(balance.Settings{Automatic: c.Balance, ReplaceAfter: c.ReplaceAfter, Rate: c.MoveRate})
+		l.balancer.Tune(balance.Settings{Automatic: c.Balance, ReplaceAfter: c.ReplaceAfter, AvoidSlowDisk: c.AvoidSlowDisk, Rate: c.MoveRate})
 	}
 	limits := cfg.Limits
 	l.service.Tune(service.Tuning{

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -63,6 +64,10 @@ func (s *Server) brokerOptions(node *cluster.Node) broker.Options {
 		o.Cluster = node
 		o.Plugins.Admit = node.Admit
 		o.Plugins.Guard = node.Guard
+		o.Plugins.ObserveSync = func(took time.Duration) {
+			s.writes.ObserveSync(took)
+			node.Disk().ObserveSync(took)
+		}
 	}
 	return o
 }

@@ -180,7 +180,7 @@ func (s *Server) handOver(ctx context.Context) {
 	s.service.Sources().Pause(ctx)
 	if s.node != nil && !s.node.IsGivenUp() {
 		s.groups.SaveDeliveries()
-		s.node.Replicas().Leave(ctx)
+		s.node.HandOver(ctx)
 	}
 }
 

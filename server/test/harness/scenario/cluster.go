@@ -130,6 +130,18 @@ func ExpectOK(t *testing.T, l *harness.Line, request string) {
 	}
 }
 
+// AwaitSlowDisks waits until a broker reports that the cluster avoids the disks of exactly these brokers.
+func AwaitSlowDisks(t *testing.T, asked *testcluster.Broker, want ...int) {
+	t.Helper()
+	testcluster.Await(t, fmt.Sprint("the slow disks are ", want), func() error {
+		got, err := asked.SlowDisks()
+		if err == nil && !slices.Equal(got, want) {
+			err = fmt.Errorf("they are %v", got)
+		}
+		return err
+	})
+}
+
 // Metrics returns a broker's page /metrics.
 func Metrics(t *testing.T, s *testcluster.Broker) string {
 	t.Helper()

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
@@ -114,6 +115,9 @@ func (b *Broker) FillDisk(left int64) (free func()) { return b.volume.Fill(left)
 
 // FreezeDisk makes every write wait. A process needs Options.DiskBytes for it.
 func (b *Broker) FreezeDisk() (thaw func()) { return b.volume.Freeze() }
+
+// SlowDisk adds a delay to each fsync. For a process, that ends with the process.
+func (b *Broker) SlowDisk(delay time.Duration) (restore func()) { return b.volume.Slow(delay) }
 
 // Wipe kills the broker and removes its data directory.
 func (b *Broker) Wipe() {

@@ -3,6 +3,7 @@ package testcluster
 import (
 	"context"
 	"net"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
@@ -53,6 +54,8 @@ type Volume interface {
 	Fill(left int64) (free func())
 	// Freeze makes every write wait.
 	Freeze() (thaw func())
+	// Slow adds a delay to each fsync.
+	Slow(delay time.Duration) (restore func())
 	// PowerLoss drops what is not synced. The volume cannot be used before Remount.
 	PowerLoss()
 	Remount()

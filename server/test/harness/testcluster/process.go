@@ -98,7 +98,7 @@ func (p *processes) NewMachine(b *Broker) (Machine, Volume) {
 		b.Kafka = p.proxyTo(b, listen)
 		b.Server.Setenv("TRUNKLINE_KAFKA_LISTEN="+listen, "TRUNKLINE_KAFKA_ADVERTISE="+b.Kafka)
 	}
-	return process{b}, realVolume{b.Disk}
+	return process{b}, realVolume{b.Disk, b.Server}
 }
 
 // proxyTo returns the address of a new proxy for a port of a broker. With Options.Direct, it returns the port.
@@ -118,7 +118,7 @@ func (p *processes) proxyTo(b *Broker, listen string) string {
 func BrokerOf(t testing.TB, s *harness.Server) *Broker {
 	return &Broker{
 		Address: s.Client, Kafka: s.Kafka, HTTP: s.HTTP, Data: s.Data, Server: s,
-		t: t, cluster: &Cluster{Platform: &processes{}}, volume: realVolume{},
+		t: t, cluster: &Cluster{Platform: &processes{}}, volume: realVolume{server: s},
 	}
 }
 
@@ -153,7 +153,12 @@ func (p process) Kill() func() {
 }
 
 // realVolume is a directory of this machine. Its faults need Options.DiskBytes.
-type realVolume struct{ *harness.Disk }
+type realVolume struct {
+	*harness.Disk
+	server *harness.Server
+}
+
+func (v realVolume) Slow(delay time.Duration) func() { return v.server.DelaySyncs(delay) }
 
 func (realVolume) Files() vfs.FS { return vfs.OS() }
 

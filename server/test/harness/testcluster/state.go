@@ -123,6 +123,23 @@ func (c *Cluster) WaitReplicated() {
 	}
 }
 
+// SlowDisks returns the ids of the brokers whose disks the cluster avoids.
+func (b *Broker) SlowDisks() (ids []int, _ error) {
+	var info struct {
+		Brokers []struct {
+			ID       int
+			SlowDisk bool `json:"slow_disk"`
+		}
+	}
+	err := b.Query("CLUSTER INFO", &info)
+	for _, one := range info.Brokers {
+		if one.SlowDisk {
+			ids = append(ids, one.ID)
+		}
+	}
+	return ids, err
+}
+
 // WaitInSync waits until each broker reports a leader and a complete ISR for every partition, and returns them.
 func (c *Cluster) WaitInSync(topic string) (all []Partition) {
 	c.t.Helper()

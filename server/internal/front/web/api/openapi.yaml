@@ -1278,6 +1278,7 @@ components:
         rack: {type: string}
         draining: {type: boolean}
         full: {type: boolean}
+        slow_disk: {type: boolean}
         voter: {type: string, enum: [running, joining, down]}
     OfflinePartition:
       type: object

@@ -44,7 +44,7 @@ var tones = map[string]string{
 	"ok": "ok", "online": "ok", "running": "ok", "ready": "ok", "active": "ok", "connected": "ok", "synced": "ok", "promoted": "ok",
 	"note": "note", "copying": "note", "switching": "note", "starting": "note", "draining": "note", "open": "note", "committing": "note", "aborting": "note",
 	"warn": "warn", "under-replicated": "warn", "behind": "warn", "lag unknown": "warn",
-	"absent": "warn", "stalled": "warn", "waiting": "warn", "full": "warn", "refused": "warn",
+	"absent": "warn", "stalled": "warn", "waiting": "warn", "full": "warn", "slow disk": "warn", "refused": "warn",
 	"fail": "fail", "offline": "fail", "down": "fail", "failed": "fail", "stuck": "fail", "damaged": "fail", "refuses records": "fail",
 	"idle": "ok", "primary": "ok", "standby": "note", "promoting": "warn", "rejoining": "warn", "fenced": "fail",
 }

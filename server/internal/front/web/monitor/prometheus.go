@@ -109,6 +109,7 @@ var (
 	leaderless      = desc("leaderless_partitions", "Partitions of the cluster without a running leader. Only in a cluster.")
 	damaged         = desc("damaged_replicas", "Replicas of this broker with corruption that could not be repaired. Only in a cluster.")
 	problems        = desc("problems", "Problems of this broker that need an operator, or the logs that have them; see CLUSTER INFO.", "kind")
+	slowDiskLag     = desc("slow_disk_lag_records", "Committed records that this broker lacks. Only while its disk is much slower than the others.")
 	certificateDue  = desc("certificate_renewal_timestamp_seconds",
 		"Time at which the certificate file in this configuration option becomes overdue for renewal.", "key")
 	certificateEnd = desc("certificate_expiry_timestamp_seconds",
@@ -207,6 +208,9 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	samples(out).tier(status.Tier)
 	for kind, n := range status.Problems {
 		gauge(problems, float64(n), kind)
+	}
+	if status.HasSlowDisk {
+		gauge(slowDiskLag, float64(status.SlowDiskLag))
 	}
 	var brokers []answer.ClusterBroker
 	if status.InCluster {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd/etcdtest"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
@@ -54,6 +55,9 @@ func faults() []fault {
 		{"power loss of all", func(n *nemesis) { testcluster.PowerLoss(n.Brokers...); n.startOneFirst() }},
 		{"replace a disk", func(n *nemesis) { n.WaitReplicated(); n.either.Wipe(); n.hold(0, 1.5) }},
 		{"freeze a disk", func(n *nemesis) { n.freezeDisk(n.either) }},
+		{"slow a disk", func(n *nemesis) { n.slowDisk(n.either, func() {}) }},
+		{"kill a broker beside a slow disk", func(n *nemesis) { n.slowDisk(n.follower, n.leader.Kill) }},
+		{"power loss of all with a slow disk", func(n *nemesis) { n.slowDisk(n.either, func() { testcluster.PowerLoss(n.Brokers...) }) }},
 		{"fill a disk", func(n *nemesis) { n.fillDisks(n.either) }},
 		{"fill all disks", func(n *nemesis) { n.fillDisks(n.Brokers...) }},
 		{"kill storage plugin", func(n *nemesis) { n.either.Server.KillPlugin("storage", "filelog", syscall.SIGKILL) }},
@@ -183,6 +187,18 @@ func (n *nemesis) freezeDisk(b *testcluster.Broker) {
 	thaw := b.FreezeDisk()
 	n.hold(0.5, 3)
 	thaw()
+}
+
+// slowDisk causes another fault when a slow disk has stepped aside. It ends with a kill, because the cluster would
+// otherwise avoid the disk for longer after each repetition.
+func (n *nemesis) slowDisk(b *testcluster.Broker, meanwhile func()) {
+	restore := b.SlowDisk(100 * time.Millisecond)
+	scenario.AwaitSlowDisks(n.t, n.Others(b)[0], b.ID)
+	n.hold(0, 1.5)
+	meanwhile()
+	n.hold(0.5, 2)
+	restore()
+	b.Kill()
 }
 
 func (n *nemesis) fillDisks(brokers ...*testcluster.Broker) {

@@ -1,0 +1,65 @@
+package replica
+
+import (
+	"slices"
+	"time"
+)
+
+// copiesMin is the number of disks that a record reaches before its acknowledgement, even if a slow disk is left out.
+const copiesMin = 2
+
+// Survey describes the brokers while some of them have a slow disk. It is immutable.
+type Survey struct {
+	Slow []int32
+	// Dependable are the other brokers, as far as they run, can be reached, and are not about to stop or to be drained.
+	Dependable []Incarnation
+	Racks      map[int32]string // a broker without a rack is in a rack of its own
+}
+
+// IsSlow reports whether a broker has a slow disk. The survey may be nil.
+func (s *Survey) IsSlow(broker int32) bool { return s != nil && slices.Contains(s.Slow, broker) }
+
+// sharesRack reports whether two different brokers are in the same rack.
+func (s *Survey) sharesRack(a, b int32) bool { return s.Racks[a] != "" && s.Racks[a] == s.Racks[b] }
+
+// Surveyed reports a new survey. With nil, no follower is left out of the in-sync set because of its disk.
+type Surveyed struct{ *Survey }
+
+func (e Surveyed) apply(r *Replica, _ time.Time) error {
+	r.survey = e.Survey
+	return nil
+}
+
+// InSyncWithoutSlow returns how many replicas must be in sync, so that a replica with a slow disk can be left out.
+func (a Assignment) InSyncWithoutSlow(minInSync int) int {
+	return max(copiesMin, a.MinInSync(minInSync))
+}
+
+// isSetAside reports whether a leader keeps a follower out of the in-sync set because of its disk. The follower still
+// fetches, and returns by the ordinary rule as soon as the other replicas do not suffice. A move needs all replicas of
+// its target in sync.
+func (r *Replica) isSetAside(broker int32, now time.Time) bool {
+	a, s := &r.assignment, r.survey
+	if !s.IsSlow(broker) || broker == r.me.Broker || slices.Contains(a.Target, broker) || slices.Contains(a.Adding, broker) {
+		return false
+	}
+	remaining := 0
+	var first int32
+	spansRacks := false
+	for _, one := range a.InSync {
+		if !slices.Contains(s.Dependable, one) || !r.isCurrent(one, now) {
+			continue
+		}
+		if remaining == 0 {
+			first = one.Broker
+		} else if !s.sharesRack(first, one.Broker) {
+			spansRacks = true
+		}
+		remaining++
+	}
+	return remaining >= a.InSyncWithoutSlow(r.settings.MinInSync) && (spansRacks || s.sharesRack(first, broker))
+}
+
+// Unfetched returns the number of committed records that the leader's last answer has left out. It is 0 for a follower
+// that keeps up.
+func (r *Replica) Unfetched() int64 { return int64(max(0, r.following.highWatermark-r.log.next)) }

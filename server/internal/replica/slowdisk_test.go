@@ -1,0 +1,100 @@
+package replica
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+func slowC() *Survey { return &Survey{Slow: []int32{3}, Dependable: []Incarnation{brokerA, brokerB}} }
+
+func TestLeaderLeavesASlowFollowerOutOnlyIfTheOthersSuffice(t *testing.T) {
+	racks := func(a, b, c string) func(*Replica, *Survey) {
+		return func(_ *Replica, s *Survey) { s.Racks = map[int32]string{1: a, 2: b, 3: c} }
+	}
+	for _, test := range []struct {
+		name   string
+		change func(*Replica, *Survey)
+		leaves bool
+	}{
+		{"two replicas remain", func(*Replica, *Survey) {}, true},
+		{"min.insync is 1", func(r *Replica, _ *Survey) { r.settings.MinInSync = 1 }, true},
+		{"min.insync equals the replicas", func(r *Replica, _ *Survey) { r.settings.MinInSync = 3 }, false},
+		{"one replica would remain with min.insync 1", func(r *Replica, _ *Survey) {
+			r.settings.MinInSync = 1
+			r.assignment.InSync = []Incarnation{brokerA, brokerC}
+		}, false},
+		{"the other follower is down or about to stop", func(_ *Replica, s *Survey) { s.Dependable = s.Dependable[:1] }, false},
+		{"the leader is about to stop", func(_ *Replica, s *Survey) { s.Dependable = s.Dependable[1:] }, false},
+		{"the other follower has registered again", func(_ *Replica, s *Survey) { s.Dependable[1].Number++ }, false},
+		{"the other follower lags", func(r *Replica, _ *Survey) { r.leading.followers[2].caughtUp = time.Time{} }, false},
+		{"the others span racks", racks("x", "y", "x"), true},
+		{"all share a rack", racks("x", "x", "x"), true},
+		{"only the others share a rack", racks("x", "x", "y"), false},
+		{"only the others have a rack", racks("x", "x", ""), false},
+		{"a move keeps the slow replica", func(r *Replica, _ *Survey) { r.assignment.Target = []int32{1, 3, 4} }, false},
+		{"a move replaces the slow replica", func(r *Replica, _ *Survey) { r.assignment.Target = []int32{1, 2, 4} }, true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			r, s := newLeader(t, 2, Log{}, brokerA, brokerB, brokerC), slowC()
+			test.change(r, s)
+			step(t, r, begin, Surveyed{s})
+			step(t, r, begin, Tick{})
+			if leaves := !r.change.keeps(brokerC); leaves != test.leaves {
+				t.Errorf("the leader requests %v", r.change.inSync)
+			}
+		})
+	}
+}
+
+func TestCommitsWaitForASlowFollowerOnlyWhileItReturns(t *testing.T) {
+	r := newLeader(t, 2, Log{}, brokerA, brokerB)
+	step(t, r, begin, Surveyed{slowC()})
+	empty, full := Fetch{Leader: brokerA, Epoch: 5, LastEpoch: -1}, Fetch{Leader: brokerA, Epoch: 5, Offset: 1, LastEpoch: 5}
+	expect(t, step(t, r, begin, Requested{brokerC, empty}), SendRecords{To: brokerC})
+	for _, e := range []Event{Publish{Records: 1, Acks: AcksAll}, Appended{1}, Synced{1}, Requested{brokerB, full}} {
+		step(t, r, begin, e)
+	}
+	if r.HighWatermark() != 1 {
+		t.Fatal("the commit waits for the slow follower")
+	}
+	step(t, r, begin, Surveyed{})
+	expect(t, step(t, r, begin, Tick{})) // it lacks a committed record
+	step(t, r, begin, Requested{brokerC, full})
+	if !slices.Contains(r.change.inSync, brokerC) {
+		t.Errorf("the leader requests %v", r.change.inSync)
+	}
+}
+
+func TestUnfetchedCountsWhatTheLastAnswerHasLeftOut(t *testing.T) {
+	r, _ := newFollower(t, 4)
+	for highWatermark, want := range map[record.Offset]int64{2: 0, 4: 0, 9: 5} {
+		r.following.highWatermark = highWatermark
+		if got := r.Unfetched(); got != want {
+			t.Errorf("high watermark %d: %d records", highWatermark, got)
+		}
+	}
+}
+
+// survey gives a broker any opinion of the others, whether they run or not.
+func (c *cluster) survey(i int) bool {
+	if c.machines[i].replica == nil {
+		return false
+	}
+	s := &Survey{Slow: []int32{int32(c.random.IntN(brokers))}}
+	s.Dependable = slices.DeleteFunc(slices.Clone(c.current().InSync), func(one Incarnation) bool { return s.IsSlow(one.Broker) })
+	return c.step(i, Surveyed{s}) == nil
+}
+
+func TestWalkWithSlowDisksFindsNoViolation(t *testing.T) {
+	for seed := range *walks {
+		f := faults{surveys: true, alarms: seed%4 > 1, moves: seed%2 == 1}
+		if violation, _ := walk(seed, 0, f, nil); violation != "" {
+			t.Errorf("seed %d: %s", seed, violation)
+			walk(seed, 0, f, func(line string) { t.Log(line) })
+			return
+		}
+	}
+}
