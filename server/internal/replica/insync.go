@@ -102,6 +102,16 @@ func (r *Replica) isJoining(p *progress, now time.Time) bool {
 		!slices.Contains(r.assignment.InSync, p.incarnation) && !r.isSetAside(p.incarnation.Broker, now) && r.follows(ruleWait)
 }
 
+// Joining returns the followers for which the high watermark waits, although they are not in sync yet.
+func (r *Replica) Joining(now time.Time) (brokers []int32) {
+	for broker, p := range r.leading.followers {
+		if r.isJoining(p, now) {
+			brokers = append(brokers, broker)
+		}
+	}
+	return brokers
+}
+
 func (r *Replica) lags(p *progress, now time.Time) bool {
 	return !p.resting && now.Sub(p.caughtUp) > r.settings.LagMax
 }

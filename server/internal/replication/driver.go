@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
@@ -47,6 +48,7 @@ type driver struct {
 func newDriver(p *part, self replica.Incarnation, a *assignment) *driver {
 	d := &driver{part: p, self: self, log: p.local.log, assignment: a, parked: make(map[int32]*fetch), newcomers: make(map[int32]*newcomer)}
 	d.trouble.resigned = make(map[record.Offset]time.Time)
+	d.removals.goals = make(map[int32]removal.Position)
 	d.removals.starts = make(map[int32]followerStart)
 	d.removals.startMin = d.log.LogStart()
 	d.ctx, d.cancel = context.WithCancel(p.ctx)

@@ -106,7 +106,7 @@ func (d *driver) answer(f *fetch, onlyMarks bool) {
 		f.refuse(errNotRegistered) // it could not join the in-sync set, and would delay the others
 		return
 	}
-	if !d.hasRemovals(f.by(), f.Epoch, d.storedRemovals()) {
+	if !d.admitFetch(f.by(), f.Epoch) {
 		f.from.Answer(reply{kind: replyRemovals, marks: marks{start: d.startFor(f)}}.encode())
 		return
 	}

@@ -18,6 +18,7 @@ import (
 
 // The removals of a stream take no offsets, so they travel beside the log. The leader answers a fetch with replyRemovals
 // until the follower has stored them. So a follower that lacks some neither gets nor acknowledges later records.
+// A follower for which no removal waits is exempt from the newest ones, because it might never catch up with them.
 
 // removalsRequest is the body of peer.KindRemovals, as JSON. The answer is the result of removal.Store.Export. A single
 // byte means that the broker does not lead in this epoch.
@@ -31,6 +32,7 @@ type removalsRequest struct {
 // followerRemovals has the deletions that each follower has stored. Guarded by driver.mu.
 type followerRemovals struct {
 	byBroker   map[int32]removalsRequest
+	goals      map[int32]removal.Position // see driver.removalsGoal
 	starts     map[int32]followerStart
 	startMin   record.Offset // a follower with a lower start cannot join the in-sync set
 	nextLeader nextLeader
@@ -59,6 +61,44 @@ func (d *driver) storedRemovals() removal.Position {
 	return d.part.served.Removals().Stored().Position()
 }
 
+// removalsGoal returns the removals that a follower needs for its next fetch. These are all removals if the leader waits for
+// that follower, and otherwise those that existed when the follower first asked.
+func (d *driver) removalsGoal(broker int32) removal.Position {
+	all := d.storedRemovals()
+	if _, awaited, _ := d.awaited(); slices.Contains(awaited, broker) {
+		return all
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	goal, isSet := d.removals.goals[broker]
+	if !isSet || goal.Run != all.Run {
+		goal = all
+		d.removals.goals[broker] = goal
+	}
+	return goal
+}
+
+// admitFetch reports whether a follower has the removals that its fetch needs.
+func (d *driver) admitFetch(by replica.Incarnation, epoch record.Epoch) bool {
+	if d.hasRemovals(by, epoch, d.storedRemovals()) {
+		return true
+	}
+	if !d.hasRemovals(by, epoch, d.removalsGoal(by.Broker)) {
+		return false
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.removals.goals, by.Broker)
+	return true
+}
+
+// awaited returns the epoch of the leader, its rivals, and the followers that are about to become rivals.
+func (d *driver) awaited() (epoch record.Epoch, brokers []int32, err error) {
+	epoch, brokers, err = d.rivals()
+	d.replica.Inspect(func(r *replica.Replica) { brokers = append(brokers, r.Joining(time.Now())...) })
+	return epoch, brokers, err
+}
+
 func (m *Manager) serveRemovals(r *peer.Request) {
 	var q removalsRequest
 	if err := json.Unmarshal(r.Body, &q); err != nil {
@@ -77,7 +117,7 @@ func (m *Manager) serveRemovals(r *peer.Request) {
 	d.removals.byBroker[r.From.Broker] = q
 	d.removals.wake()
 	d.mu.Unlock()
-	if q.Stored.Includes(d.storedRemovals()) {
+	if q.Stored.Includes(d.storedRemovals()) || q.Stored.Includes(d.removalsGoal(r.From.Broker)) {
 		r.Answer()
 	} else if !d.spawn(func() { r.Answer(d.part.served.Removals().Stored().Export(q.Stored)) }) {
 		r.Answer([]byte{0})
@@ -123,7 +163,8 @@ func (d *driver) AwaitRemovals(ctx context.Context) error {
 	})
 }
 
-// awaitRivals waits until every replica that can become the leader has stored a deletion.
+// awaitRivals waits until every replica that can become the leader has stored a deletion. It also waits for a joining
+// follower, which needs all deletions to join.
 func (d *driver) awaitRivals(ctx context.Context, has func(replica.Incarnation, record.Epoch) bool) error {
 	for d.part.active.Load() == d {
 		d.mu.Lock()
@@ -132,7 +173,7 @@ func (d *driver) awaitRivals(ctx context.Context, has func(replica.Incarnation, 
 		}
 		changed := d.removals.changed
 		d.mu.Unlock()
-		epoch, rivals, err := d.rivals()
+		epoch, rivals, err := d.awaited()
 		if err != nil {
 			return err
 		}
