@@ -87,7 +87,7 @@ func (m Member) Runs() bool { return m.Registered && m.Down == nil }
 
 // Placement returns the broker for the planner.
 func (m Member) Placement() placement.Broker {
-	b := placement.Broker{ID: m.ID, Rack: m.Rack, Full: m.Full || m.SlowDisk}
+	b := placement.Broker{ID: m.ID, Rack: m.Rack, Full: m.Full, Slow: m.SlowDisk}
 	if m.Draining {
 		b.State = placement.Leaving
 	} else if !m.Runs() {

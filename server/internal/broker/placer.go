@@ -65,6 +65,7 @@ func (pv *provisioner) newPlacer(ctx context.Context, store metadata.Store, meta
 	for _, one := range roster {
 		next := placement.Broker{ID: one.ID, Rack: one.Rack}
 		next.Full = slices.ContainsFunc(seen, func(s placement.Broker) bool { return s.ID == one.ID && s.Full })
+		next.Slow = slices.ContainsFunc(seen, func(s placement.Broker) bool { return s.ID == one.ID && s.Slow })
 		switch {
 		case one.IsLeaving():
 			next.State = placement.Leaving

@@ -204,7 +204,7 @@ func (n *Node) Replicas() *replication.Manager { return n.replicas }
 func (n *Node) Disk() *slowdisk.Monitor { return n.opt.Disk }
 
 // recallTime is how long a broker that stops waits for the brokers with slow disks.
-const recallTime = 5 * time.Second
+const recallTime = 45 * time.Second
 
 // HandOver prepares the other brokers for the stop of this one, and makes them the leaders.
 func (n *Node) HandOver(ctx context.Context) {

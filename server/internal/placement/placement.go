@@ -35,7 +35,8 @@ type Broker struct {
 	ID    int32
 	Rack  string // empty: a rack of its own
 	State State
-	Full  bool // its disk is nearly full or slow, so it gets a replica only if no other broker can
+	Full  bool // its disk is nearly full, so it gets a replica only if no other broker can
+	Slow  bool // its disk is slow, so it gets a replica only if no other broker can, or for its rack
 }
 
 // Partition is a partition of the cluster.

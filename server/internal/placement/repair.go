@@ -56,7 +56,7 @@ func (c *cluster) bestAddition(p *part, at []int, isNew bool) int {
 		case 1:
 			cost += int64(c.seconds[at[0]][b]) << 40
 		}
-		cost |= bit(broker.State == Away)<<62 | bit(broker.Full)<<61 | bit(c.sharesRack(at, b, -1))<<60
+		cost |= bit(broker.State == Away)<<62 | bit(broker.Full)<<61 | bit(c.sharesRack(at, b, -1))<<60 | bit(broker.Slow)<<59
 		if cost < lowest {
 			best, lowest = b, cost
 		}

@@ -109,6 +109,9 @@ func (s *search) allows(p *part, from, to int) bool {
 	if (target.Full || s.goal == Repair && slices.Contains(p.origin, from)) && !slices.Contains(p.origin, to) || s.isBarred(p, to) {
 		return false
 	}
+	if target.Slow && !slices.Contains(p.origin, to) && !s.sharesRack(p.at, from, from) {
+		return false
+	}
 	return !slices.Contains(p.at, to) && slices.Contains(p.at, from) && (!s.sharesRack(p.at, to, from) || s.sharesRack(p.at, from, from))
 }
 
@@ -132,7 +135,7 @@ func (s *search) targets(p *part, from int) []int {
 	}
 	targets := s.buffer[:0]
 	for _, to := range candidates {
-		if anywhere && racks&(1<<(s.rack[to]&63)) == 0 && !s.brokers[to].Full || s.allows(p, from, to) {
+		if anywhere && racks&(1<<(s.rack[to]&63)) == 0 && !s.brokers[to].Full && !s.brokers[to].Slow || s.allows(p, from, to) {
 			targets = append(targets, to)
 		}
 	}

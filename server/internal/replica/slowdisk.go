@@ -11,7 +11,7 @@ const copiesMin = 2
 // Survey describes the brokers while some of them have a slow disk. It is immutable.
 type Survey struct {
 	Slow []int32
-	// Dependable are the other brokers, as far as they run, can be reached, and are not about to stop or to be drained.
+	// Dependable are the other brokers, as far as they run, can be reached, have room, and are not stopping or draining.
 	Dependable []Incarnation
 	Racks      map[int32]string // a broker without a rack is in a rack of its own
 }
@@ -58,6 +58,20 @@ func (r *Replica) isSetAside(broker int32, now time.Time) bool {
 		remaining++
 	}
 	return remaining >= a.InSyncWithoutSlow(r.settings.MinInSync) && (spansRacks || s.sharesRack(first, broker))
+}
+
+// SlowAndBehind returns the followers of a leader that have a slow disk, are not in sync, and do not keep up either.
+func (r *Replica) SlowAndBehind(now time.Time) (brokers []int32) {
+	for _, broker := range r.assignment.Replicas {
+		_, inSync := r.assignment.Entry(broker)
+		if r.role != leader || inSync || !r.survey.IsSlow(broker) {
+			continue
+		}
+		if p := r.leading.followers[broker]; p == nil || r.lags(p, now) && p.synced < r.log.highWatermark {
+			brokers = append(brokers, broker)
+		}
+	}
+	return brokers
 }
 
 // Unfetched returns the number of committed records that the leader's last answer has left out. It is 0 for a follower

@@ -68,6 +68,27 @@ func TestCommitsWaitForASlowFollowerOnlyWhileItReturns(t *testing.T) {
 	}
 }
 
+func TestSlowFollowerIsBehindOnlyIfItLagsAndLacksRecords(t *testing.T) {
+	r := newLeader(t, 2, Log{}, brokerA, brokerB)
+	step(t, r, begin, Surveyed{slowC()})
+	late := begin.Add(2 * lagMax)
+	want := func(name string, now time.Time, brokers ...int32) {
+		t.Helper()
+		if got := r.SlowAndBehind(now); !slices.Equal(got, brokers) {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+	want("it has not fetched", begin, 3)
+	step(t, r, begin, Requested{brokerC, Fetch{Leader: brokerA, Epoch: 5, LastEpoch: -1}})
+	want("the partition is idle", late)
+	full := Fetch{Leader: brokerA, Epoch: 5, Offset: 1, LastEpoch: 5}
+	for _, e := range []Event{Publish{Records: 1, Acks: AcksAll}, Appended{1}, Synced{1}, Requested{brokerB, full}} {
+		step(t, r, begin, e)
+	}
+	want("it lacks a new record", begin)
+	want("it lacks an old record", late, 3)
+}
+
 func TestUnfetchedCountsWhatTheLastAnswerHasLeftOut(t *testing.T) {
 	r, _ := newFollower(t, 4)
 	for highWatermark, want := range map[record.Offset]int64{2: 0, 4: 0, 9: 5} {

@@ -11,6 +11,7 @@ import (
 )
 
 // Lag names the followers of a partition that are behind, although they are in the ISR. It cannot shrink below min.insync.
+// It also names the followers with slow disks that are behind outside the ISR.
 type Lag struct {
 	catalog.PartID
 	Brokers []int32 `json:"brokers"`
@@ -31,7 +32,7 @@ func (m *Manager) Trouble() (t Trouble) {
 			t.Offline = append(t.Offline, fmt.Sprintf("its replica of %s is offline: %v", p.served.Address(), *err))
 		} else if d := p.active.Load(); d != nil {
 			d.replica.Inspect(func(r *replica.Replica) {
-				if brokers := r.Lagging(now); len(brokers) > 0 {
+				if brokers := append(r.Lagging(now), r.SlowAndBehind(now)...); len(brokers) > 0 {
 					t.Lagging = append(t.Lagging, Lag{p.id, brokers})
 				}
 				if err := r.CanPublish(now, replica.AcksAll); errors.Is(err, replica.ErrTooFewInSync) {

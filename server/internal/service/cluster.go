@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -178,7 +179,8 @@ func (s *Service) checkReplicas(c *answer.Cluster, t *broker.Topic, lagging map[
 			Topic: t.Meta.Name, Partition: partition.ID(i), Leader: at.Leader, Replicas: at.Replicas, ISR: at.ISR,
 			Running: slices.DeleteFunc(slices.Clone(at.ISR), isDown), MinInSync: t.Set.InSyncMin(),
 		}
-		if behind := lagging[catalog.PartID{TopicID: t.Meta.ID, Partition: int(i)}]; behind != nil {
+		behind := lagging[catalog.PartID{TopicID: t.Meta.ID, Partition: int(i)}]
+		if behind != nil {
 			p.Running = slices.DeleteFunc(p.Running, func(id int32) bool { return slices.Contains(behind, id) })
 		}
 		if at.Leader == noLeader { // a broker in the ISR may run again without its log
@@ -194,7 +196,8 @@ func (s *Service) checkReplicas(c *answer.Cluster, t *broker.Topic, lagging map[
 		if t.Set.Replicas <= 1 && at.Leader != noLeader || len(p.Running) >= max(t.Set.Replicas, 1) {
 			continue
 		}
-		if lacksOnlySlowDisks(c, p, t.Set.Replicas) && len(p.Running) >= a.State().InSyncWithoutSlow(p.MinInSync) {
+		mayLeaveOut := t.Set.Sync == setting.SyncBatch && len(p.Running) >= a.State().InSyncWithoutSlow(p.MinInSync)
+		if mayLeaveOut && len(p.Running)+countSetAside(c, p, slices.Concat(behind, a.Adding)) >= t.Set.Replicas {
 			continue // the problem disk_slow reports that once
 		}
 		p.MinInSync = a.State().MinInSync(p.MinInSync)
@@ -208,15 +211,15 @@ func (s *Service) checkReplicas(c *answer.Cluster, t *broker.Topic, lagging map[
 	}
 }
 
-// lacksOnlySlowDisks reports whether a partition would have all its replicas with those of running brokers with slow disks.
-func lacksOnlySlowDisks(c *answer.Cluster, p answer.PartitionReplicas, wanted int) bool {
-	n := len(p.Running)
+// countSetAside returns the number of replicas that keep up outside the ISR, because their disks are slow.
+func countSetAside(c *answer.Cluster, p answer.PartitionReplicas, incomplete []int32) (n int) {
 	for _, b := range c.Brokers {
-		if b.SlowDisk && b.State == answer.StateRunning && slices.Contains(p.Replicas, b.ID) && !slices.Contains(p.ISR, b.ID) {
+		isOutside := slices.Contains(p.Replicas, b.ID) && !slices.Contains(p.ISR, b.ID)
+		if isOutside && b.SlowDisk && b.State == answer.StateRunning && !slices.Contains(incomplete, b.ID) {
 			n++
 		}
 	}
-	return n >= wanted
+	return n
 }
 
 func appendListed[T any](list []T, one T) []T {

@@ -13,9 +13,7 @@ import (
 // settle ends the faults. It waits until the cluster is complete, and no request is in flight any more.
 func (w *world) settle() {
 	w.endFaults()
-	if slices.ContainsFunc(w.recent, func(i injury) bool { return i.then != nil }) {
-		w.outlastSlowDisks()
-	}
+	w.outlastSlowDisks()
 	w.recent = nil
 	w.insist(w.topics[0], "wait for the cluster", checkCluster)
 	if w.doubtful {
@@ -41,16 +39,12 @@ func (w *world) settle() {
 	}
 }
 
-type memberState struct {
-	State    string
-	SlowDisk bool `json:"slow_disk"`
-}
-
 // checkCluster returns an error unless all brokers report that all brokers run and all replicas are in sync.
 func checkCluster(c *call) error {
+	type member struct{ State string }
 	for range c.cluster.Brokers {
 		var info struct {
-			Brokers         []memberState
+			Brokers         []member
 			MetadataError   string `json:"metadata_error"`
 			Offline         []any
 			UnderReplicated []any `json:"under_replicated"`
@@ -59,7 +53,7 @@ func checkCluster(c *call) error {
 		if err := c.query("CLUSTER INFO", &info); err != nil {
 			return err
 		}
-		allRun := slices.Equal(info.Brokers, slices.Repeat([]memberState{{State: "running"}}, c.brokers))
+		allRun := slices.Equal(info.Brokers, slices.Repeat([]member{{"running"}}, c.brokers))
 		if !allRun || info.MetadataError != "" || len(info.Offline)+len(info.UnderReplicated)+info.Moving > 0 {
 			return fmt.Errorf("broker %d reports %+v", c.broker().ID, info)
 		}

@@ -94,12 +94,15 @@ func slowDown(w *world, b *broker) { w.repairWith(b.SlowDisk(50 * time.Milliseco
 
 // outlastSlowDisks waits until the cluster uses all disks again. After a relapse, that takes longer than other recoveries.
 func (w *world) outlastSlowDisks() {
+	type member struct {
+		SlowDisk bool `json:"slow_disk"`
+	}
 	for end := time.Now().Add(time.Hour); time.Now().Before(end); pause(slowDiskTime) {
-		var info struct{ Brokers []memberState }
+		var info struct{ Brokers []member }
 		c := w.asAdmin(w.topics[0])
 		_ = c.query("CLUSTER INFO", &info) // checkCluster follows
 		c.close()
-		if !slices.ContainsFunc(info.Brokers, func(m memberState) bool { return m.SlowDisk }) {
+		if !slices.ContainsFunc(info.Brokers, func(m member) bool { return m.SlowDisk }) {
 			return
 		}
 	}

@@ -83,7 +83,7 @@ func (j *judge) compare(now time.Time, others []speed, brokers int) {
 	hasWorse := false
 	for _, other := range others {
 		medians = append(medians, other.Median)
-		hasWorse = hasWorse || other.isClearlySlower(*own)
+		hasWorse = hasWorse || !other.IsSlow && other.isClearlySlower(*own)
 		if !other.IsSlow && own.isClearlySlower(other) {
 			faster++
 		}
@@ -96,12 +96,18 @@ func (j *judge) compare(now time.Time, others []speed, brokers int) {
 	case !j.isSlow && 2*faster > brokers:
 		j.beginProbation(now)
 	case !j.isSlow:
+	case hasWorse: // that disk can step aside only after this one has returned
+		j.trust(now)
 	case isMuchSlower(own.Median, j.reference):
 		j.lastSlow = now
-	case now.Sub(j.lastSlow) >= j.probation, hasWorse: // a worse disk can step aside only after this one has returned
-		j.isSlow = false
-		j.trusted = now
+	case now.Sub(j.lastSlow) >= j.probation:
+		j.trust(now)
 	}
+}
+
+func (j *judge) trust(now time.Time) {
+	j.isSlow = false
+	j.trusted = now
 }
 
 func (j *judge) beginProbation(now time.Time) {

@@ -105,12 +105,23 @@ func TestSlowDiskReturnsOnlyWhenItIsNoLongerSlower(t *testing.T) {
 		{"it recovers while the others do not answer", fast, nil, 2 * probationMin},
 		{"all become slow", slow, []time.Duration{slow, slow}, 2 * probationMin},
 		{"it recovers, and another disk is slow", fast, []time.Duration{fast, slow}, window * probeEvery},
+		{"it stays slow, and another disk is much slower", slow, []time.Duration{fast, 10 * slow}, probeEvery},
 	} {
 		tr := trial{now: begin}
 		tr.until(true, slow, fast, fast)
 		if took := tr.until(false, test.own, test.others...); tr.isSlow != (test.within == 0) || !tr.isSlow && took > test.within {
 			t.Errorf("%s: slow is %t after %s", test.name, tr.isSlow, took)
 		}
+	}
+}
+
+func TestProbationHoldsBesideAnotherSlowDisk(t *testing.T) {
+	tr := trial{now: begin}
+	tr.until(true, slow, fast, fast)
+	tr.samples = repeated(fast, window)
+	tr.compare(tr.now, append(steady(fast, fast, fast), speed{slow, slow, slow, true}), 5)
+	if !tr.isSlow {
+		t.Error("the disk has returned at once")
 	}
 }
 

@@ -53,7 +53,7 @@ func surveyOf(members []broker.Member, stopping []replica.Incarnation) *replica.
 		switch {
 		case b.SlowDisk:
 			s.Slow = append(s.Slow, b.ID)
-		case b.Runs() && !b.Draining && !slices.Contains(stopping, one):
+		case b.Runs() && !b.Draining && !b.Full && !slices.Contains(stopping, one):
 			s.Dependable = append(s.Dependable, one)
 		}
 	}
@@ -77,11 +77,13 @@ func (m *Monitor) expectedStops() (all []replica.Incarnation) {
 }
 
 // Recall brings the brokers with slow disks back into the in-sync sets that would be too small without a broker. It
-// waits for them at most for limit, and reports whether they have returned. They stay for stoppingTime.
+// waits for them at most for limit, and reports whether they have returned. They stay for stoppingTime,
+// so limit must be shorter.
 func (m *Monitor) Recall(ctx context.Context, stopping int32, limit time.Duration) (returned bool) {
+	isOtherSlow := func(b broker.Member) bool { return b.SlowDisk && b.Runs() && b.ID != stopping }
 	members := m.cluster.ClusterState().Members
 	at := slices.IndexFunc(members, func(b broker.Member) bool { return b.ID == stopping && b.Registered })
-	if at < 0 || !slices.ContainsFunc(members, func(b broker.Member) bool { return b.SlowDisk && b.ID != stopping }) {
+	if at < 0 || !slices.ContainsFunc(members, isOtherSlow) {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
@@ -90,7 +92,9 @@ func (m *Monitor) Recall(ctx context.Context, stopping int32, limit time.Duratio
 	m.expectStop(args)
 	broker.Survey(ctx, m.peers, callStopping, args) // a broker that misses it recalls its replicas after the stop
 	for m.cluster.Replicas().NeedsSlowReplicas(stopping) {
-		if backoff.Sleep(ctx, recallPause) != nil {
+		state := m.cluster.ClusterState()
+		canReturn := state.Away == nil && slices.ContainsFunc(state.Members, isOtherSlow)
+		if !canReturn || backoff.Sleep(ctx, recallPause) != nil {
 			return false
 		}
 	}

@@ -22,6 +22,7 @@ func TestSurveyDependsOnlyOnBrokersThatStay(t *testing.T) {
 		{"cut off", func(second, _ *broker.Member) { second.Down = errors.New("down") }, nil, "&{[3] [{1 7}] map[1:r 2:r 3:r]}"},
 		{"without a session", func(second, _ *broker.Member) { second.Registered = false }, nil, "&{[3] [{1 7}] map[1:r 2:r 3:r]}"},
 		{"draining", func(second, _ *broker.Member) { second.Draining = true }, nil, "&{[3] [{1 7}] map[1:r 2:r 3:r]}"},
+		{"nearly full", func(second, _ *broker.Member) { second.Full = true }, nil, "&{[3] [{1 7}] map[1:r 2:r 3:r]}"},
 		{"about to stop", func(_, _ *broker.Member) {}, []replica.Incarnation{{Broker: 2, Number: 7}}, "&{[3] [{1 7}] map[1:r 2:r 3:r]}"},
 		{"restarted", func(_, _ *broker.Member) {}, []replica.Incarnation{{Broker: 2, Number: 6}}, "&{[3] [{1 7} {2 7}] map[1:r 2:r 3:r]}"},
 	} {

@@ -1,12 +1,17 @@
 package simtest
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
@@ -146,6 +151,43 @@ func TestRestartCheckRecallsASlowBrokerForAWhile(t *testing.T) {
 		wantInSync(c, c.Third, true)
 		<-time.After(15 * time.Second)
 		wantInSync(c, c.Third, false)
+	})
+}
+
+func TestSlowBrokerCopiesAndReturnsDespiteSteadyRemovals(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := startWithDefaults(t)
+		js, stream := scenario.CreateStream(t, c.Leader, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, Replicas: 3})
+		c.WaitInSync("S")
+		setAside(c, c.Third)
+		ctx, stop := context.WithCancel(t.Context())
+		var deleter sync.WaitGroup
+		defer deleter.Wait()
+		defer stop()
+		deleter.Go(func() {
+			for backoff.Sleep(ctx, slowSync/5) == nil {
+				if ack, err := js.Publish(ctx, "s", nil); err == nil {
+					_ = stream.DeleteMsg(ctx, ack.Sequence) // only its rate matters
+				}
+			}
+		})
+		<-time.After(6 * time.Second)
+		if info := clusterInfo(t, c.Leader); len(info.UnderReplicated) > 0 {
+			t.Errorf("the slow broker lags in %+v", info.UnderReplicated)
+		}
+		c.AwaitPage(c.Follower, "/restartz", 200)
+	})
+}
+
+func TestSlowBrokerThatCannotFetchCountsAsMissing(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := startWithDefaults(t)
+		setAside(c, c.Third)
+		defer c.Third.FreezeDisk()()
+		publishFor(c, c.Leader, 6*time.Second)
+		if info := clusterInfo(t, c.Leader); !slices.ContainsFunc(info.UnderReplicated, func(p answer.PartitionReplicas) bool { return p.Topic == "t" }) {
+			t.Errorf("got %+v", info)
+		}
 	})
 }
 
