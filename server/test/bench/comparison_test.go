@@ -132,7 +132,7 @@ func (r row) syncingPeer(tb testing.TB, kafka *kafkaServers) system {
 	if kafka != nil {
 		return system{name: syncedPeerName, log: kafka.withSyncs()}
 	}
-	return system{name: syncedPeerName, streams: startJetStreamWith(tb, r.servers, syncAlways)}
+	return system{name: syncedPeerName, streams: startJetStreamOn(tb, tempDirs(tb, r.servers), syncAlways)}
 }
 
 // TestEveryLoadIsMeasurable leaves out the JVM and clusters of nats-server, which take long to start.

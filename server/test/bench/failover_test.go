@@ -60,12 +60,15 @@ func startBrokers(b *testing.B, flag, store string) *wideCluster {
 }
 
 // startVoters starts a cluster without partitions whose brokers store the metadata.
-func startVoters(b *testing.B) *wideCluster {
+func startVoters(b *testing.B) *wideCluster { return startVotersOn(b, tempDirs(b, copies)) }
+
+// startVotersOn works like startVoters, on three data directories.
+func startVotersOn(b *testing.B, dirs []string) *wideCluster {
 	addresses := []string{harness.FreeAddress(b), harness.FreeAddress(b), harness.FreeAddress(b)}
 	var brokers []*harness.Server
 	var starts errgroup.Group
-	for _, address := range addresses {
-		s := harness.Prepare(b, b.TempDir(), "--voters", strings.Join(addresses, ","), "--listen", address, "--kafka", harness.FreeAddress(b))
+	for i, address := range addresses {
+		s := harness.Prepare(b, dirs[i], "--voters", strings.Join(addresses, ","), "--listen", address, "--kafka", harness.FreeAddress(b))
 		s.Setenv("TRUNKLINE_CLUSTER_SECRET=" + testcluster.Secret)
 		starts.Go(s.Launch)
 		b.Cleanup(s.Kill)
@@ -87,6 +90,14 @@ func newWideCluster(b *testing.B, brokers []*harness.Server) *wideCluster {
 	}
 	b.Cleanup(func() { _ = c.client.Close() })
 	return c
+}
+
+// streams returns the brokers for the loads of nats.go, without their processes.
+func (c *wideCluster) streams() (s streamServers) {
+	for _, broker := range c.brokers {
+		s.addresses = append(s.addresses, broker.Client)
+	}
+	return s
 }
 
 func (c *wideCluster) create(partitions int) {

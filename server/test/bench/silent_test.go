@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -54,10 +53,7 @@ func BenchmarkFailoverLeadingVoter(b *testing.B) {
 
 func freezeBrokers(c *wideCluster) {
 	c.create(fewPartitions)
-	var s streamServers
-	for _, broker := range c.brokers {
-		s.addresses = append(s.addresses, broker.Client)
-	}
+	s := c.streams()
 	stream := s.create(c.b, 1)[0]
 	s.freezeLeaders(c.b, stream, func() (int, func()) {
 		c.settle()
@@ -69,10 +65,7 @@ func freezeBrokers(c *wideCluster) {
 
 func freezeJetStream(b *testing.B) {
 	servers := natsd.StartCluster(b, copies)
-	var s streamServers
-	for _, server := range servers {
-		s.addresses = append(s.addresses, strings.TrimPrefix(server.URL, "nats://"))
-	}
+	s := natsStreams(servers)
 	stream := s.create(b, 1)[0]
 	js := s.connect(b, 0)
 	s.freezeLeaders(b, stream, func() (leader int, thaw func()) {

@@ -37,8 +37,8 @@ const (
 //
 // The FUSE server is a process of its own. A killed process that waits for its own FUSE server would never end.
 type slowDisk struct {
-	root      string // of ext4
-	usagePath string
+	root        string // of ext4
+	controlPath string // see controlFile
 }
 
 // diskUsage counts the reads, writes and flushes of a slowDisk. A flush is not among the operations.
@@ -56,7 +56,23 @@ func newSlowDisk(tb testing.TB) slowDisk {
 	}
 	dir := tb.TempDir()
 	root, _ := startPeerAs(tb, peerDisk+":"+dir)
-	return slowDisk{root: root, usagePath: filepath.Join(dir, "fuse", "usage")}
+	return slowDisk{root: root, controlPath: filepath.Join(dir, "fuse", "control")}
+}
+
+// newDir returns a directory on the disk, which lasts until the end of tb.
+func (d slowDisk) newDir(tb testing.TB) string {
+	dir, err := os.MkdirTemp(d.root, "data")
+	must(tb, err)
+	tb.Cleanup(func() { must(tb, os.RemoveAll(dir)) })
+	return dir
+}
+
+// setFlushTime replaces diskFlushTime for all later flushes.
+func (d slowDisk) setFlushTime(tb testing.TB, flushTime time.Duration) {
+	control, err := os.OpenFile(d.controlPath, os.O_WRONLY, 0)
+	must(tb, err)
+	_, err = control.WriteString(flushTime.String())
+	must(tb, errors.Join(err, control.Close()))
 }
 
 // sync writes back all dirty pages, and returns the usage since the previous call.
@@ -64,7 +80,7 @@ func (d slowDisk) sync(tb testing.TB) diskUsage {
 	root, err := os.Open(d.root)
 	must(tb, err)
 	must(tb, errors.Join(unix.Syncfs(int(root.Fd())), root.Close()))
-	text, err := os.ReadFile(d.usagePath)
+	text, err := os.ReadFile(d.controlPath)
 	must(tb, err)
 	var usage diskUsage
 	must(tb, json.Unmarshal(text, &usage))
@@ -95,20 +111,20 @@ func serveDisk(dir string) (err error) {
 	return err
 }
 
-// mountImage serves the files "image" and "usage" in dir.
+// mountImage serves the files "image" and "control" in dir.
 func mountImage(dir string) error {
 	data, err := unix.Mmap(-1, 0, diskImageBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON|unix.MAP_NORESERVE)
 	if err != nil {
 		return err
 	}
 	_ = unix.Madvise(data, unix.MADV_HUGEPAGE) // only saves page faults
-	image := &diskImage{data: data}
+	image := &diskImage{data: data, flushTime: diskFlushTime}
 	root := &fs.Inode{}
 	_, err = fs.Mount(dir, root, &fs.Options{
 		MountOptions: fuse.MountOptions{DirectMountStrict: true, DisableXAttrs: true, MaxWrite: 4 * diskOperationBytesMax},
 		OnAdd: func(ctx context.Context) {
 			root.AddChild("image", root.NewPersistentInode(ctx, image, fs.StableAttr{}), false)
-			root.AddChild("usage", root.NewPersistentInode(ctx, &usageFile{image: image}, fs.StableAttr{}), false)
+			root.AddChild("control", root.NewPersistentInode(ctx, &controlFile{image: image}, fs.StableAttr{}), false)
 		},
 	})
 	return err
@@ -139,9 +155,10 @@ func (*uncachedFile) Open(context.Context, uint32) (fs.FileHandle, uint32, sysca
 type diskImage struct {
 	uncachedFile
 
-	mu    sync.Mutex // serialises the requests, with their delays
-	data  []byte
-	meter diskMeter
+	mu        sync.Mutex // serialises the requests, with their delays
+	data      []byte
+	meter     diskMeter
+	flushTime time.Duration
 }
 
 func (d *diskImage) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) syscall.Errno {
@@ -170,17 +187,29 @@ func (d *diskImage) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno 
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.meter.usage.Flushes++
-	sleepUntil(time.Now().Add(diskFlushTime))
+	sleepUntil(time.Now().Add(d.flushTime))
 	return fs.OK
 }
 
-// usageFile holds the diskUsage of an image as JSON. Reading it resets the counters.
-type usageFile struct {
+// controlFile holds the diskUsage of an image as JSON. Reading it resets the counters. Writing a duration to it sets the
+// time of a flush.
+type controlFile struct {
 	uncachedFile
 	image *diskImage
 }
 
-func (f *usageFile) Read(_ context.Context, _ fs.FileHandle, _ []byte, at int64) (fuse.ReadResult, syscall.Errno) {
+func (f *controlFile) Write(_ context.Context, _ fs.FileHandle, text []byte, _ int64) (uint32, syscall.Errno) {
+	flushTime, err := time.ParseDuration(string(text))
+	if err != nil {
+		return 0, syscall.EINVAL
+	}
+	f.image.mu.Lock()
+	defer f.image.mu.Unlock()
+	f.image.flushTime = flushTime
+	return uint32(len(text)), fs.OK
+}
+
+func (f *controlFile) Read(_ context.Context, _ fs.FileHandle, _ []byte, at int64) (fuse.ReadResult, syscall.Errno) {
 	if at > 0 {
 		return fuse.ReadResultData(nil), fs.OK
 	}

@@ -33,17 +33,21 @@ type streamServers struct {
 // syncAlways makes nats-server call fsync before it acknowledges. It has no such setting for a single stream.
 const syncAlways = "jetstream { sync_interval: always }"
 
-func startJetStream(tb testing.TB, n int) streamServers { return startJetStreamWith(tb, n, "") }
+func startJetStream(tb testing.TB, n int) streamServers {
+	return startJetStreamOn(tb, tempDirs(tb, n), "")
+}
 
-func startJetStreamWith(tb testing.TB, n int, config string) (s streamServers) {
+// startJetStreamOn starts a nats-server on each data directory.
+func startJetStreamOn(tb testing.TB, dirs []string, config string) streamServers {
 	var servers []*natsd.Server
-	s.processes = started(func() {
-		if n == 1 {
-			servers = append(servers, natsd.StartWith(tb, config))
-		} else {
-			servers = natsd.StartClusterWith(tb, n, config)
-		}
-	})
+	running := started(func() { servers = natsd.StartOn(tb, dirs, config) })
+	s := natsStreams(servers)
+	s.processes = running
+	return s
+}
+
+// natsStreams returns running nats-servers for the loads of nats.go, without their processes.
+func natsStreams(servers []*natsd.Server) (s streamServers) {
 	for _, server := range servers {
 		s.addresses = append(s.addresses, strings.TrimPrefix(server.URL, "nats://"))
 	}

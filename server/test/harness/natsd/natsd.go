@@ -45,7 +45,7 @@ func Start(t testing.TB) *Server {
 // StartWith works like Start, with the text of a configuration file.
 func StartWith(t testing.TB, config string) *Server {
 	t.Helper()
-	s := launch(t, config)
+	s := launch(t, t.TempDir(), config)
 	s.await()
 	return s
 }
@@ -53,19 +53,29 @@ func StartWith(t testing.TB, config string) *Server {
 // StartCluster starts a cluster of n servers, and waits until it is ready. The name of a server is its index.
 func StartCluster(t testing.TB, n int) []*Server {
 	t.Helper()
-	return StartClusterWith(t, n, "")
+	dirs := make([]string, n)
+	for i := range dirs {
+		dirs[i] = t.TempDir()
+	}
+	return StartOn(t, dirs, "")
 }
 
-// StartClusterWith works like StartCluster, with more text for each configuration file.
-func StartClusterWith(t testing.TB, n int, config string) []*Server {
+// StartOn starts a server on each data directory, with more text for its configuration file. Several servers form a
+// cluster, as with StartCluster.
+func StartOn(t testing.TB, dirs []string, config string) []*Server {
 	t.Helper()
+	n := len(dirs)
 	addresses, servers := make([]string, n), make([]*Server, n)
 	for i := range n {
 		addresses[i] = testenv.ReserveAddress(t)
 	}
 	routes := `"nats://` + strings.Join(addresses, `", "nats://`) + `"`
 	for i := range n {
-		servers[i] = launch(t, fmt.Sprintf("server_name: \"%d\"\ncluster { name: c, listen: %q, routes: [%s] }\n%s", i, addresses[i], routes, config))
+		var cluster string
+		if n > 1 {
+			cluster = fmt.Sprintf("server_name: \"%d\"\ncluster { name: c, listen: %q, routes: [%s] }\n", i, addresses[i], routes)
+		}
+		servers[i] = launch(t, dirs[i], cluster+config)
 	}
 	for _, s := range servers {
 		s.await()
@@ -73,10 +83,10 @@ func StartClusterWith(t testing.TB, n int, config string) []*Server {
 	return servers
 }
 
-func launch(t testing.TB, config string) *Server {
+func launch(t testing.TB, dir, config string) *Server {
 	t.Helper()
 	address := testenv.ReserveAddress(t)
-	s := &Server{URL: "nats://" + address, dir: t.TempDir(), config: config, t: t}
+	s := &Server{URL: "nats://" + address, dir: dir, config: config, t: t}
 	_, s.port, _ = net.SplitHostPort(address) // cannot fail
 	s.spawn()
 	t.Cleanup(s.Kill)
