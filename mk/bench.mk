@@ -1,11 +1,30 @@
 # Benchmarks.
 
-.PHONY: bench bench-peers
+.PHONY: bench bench-headline bench-peers test-bench-rules
 
 BENCH ?= .
 
 bench: ## run the benchmarks that match BENCH
 	$(GO) test -run '^$$' -bench '$(BENCH)' ./...
+
+# The statistics and the text of the headline figures need only these files. So the first tier can run their tests,
+# without compiling the servers and clients that the rest of their package imports.
+test: test-bench-rules
+test-bench-rules:
+	$(call go-test,bin/test,$(patsubst %,server/test/bench/%_test.go,interval report markdown))
+
+bench-headline bench-peers: export CGO_ENABLED := 0
+bench-headline bench-peers: export TRUNKLINE_TEST_REQUIRE := 1
+
+# ROWS=4,4-cloud,22 selects loads. Then, or with a shorter ROUND, the results are only printed. The run fails if it cannot
+# finish within LIMIT. RESULTS is a file that keeps the finished loads, so that a second run measures only the missing loads.
+bench-headline: ROUND := 5s
+bench-headline: LIMIT := 90m
+bench-headline: ## measure the headline loads for up to 90 minutes, and rewrite the README's figures; needs root, and installs its tools on Debian
+	$(call apt-install,$(strip $(BENCH_PACKAGES) $(call unless-installed,mkfs.ext4,e2fsprogs)))
+	$(GO) test -run '^$$' -bench 'Headline$$' -benchtime 1x -timeout 0 ./server/test/bench \
+		-rows '$(ROWS)' -round $(ROUND) -limit $(LIMIT) -results '$(abspath $(RESULTS))' \
+		-readme '$(CURDIR)/README.md' -page '$(CURDIR)/docs/reference/benchmarks.md'
 
 # ROWS=2,13,18a selects rows, and leaves the page as it is. ROUNDS and ROUND are the number and length of the rounds.
 # OTHER is a folder with another build, which takes turns too. PEERS=false leaves out Kafka and JetStream, and
@@ -15,9 +34,7 @@ bench-peers: BARE := true
 bench-peers: ROUNDS := 3
 bench-peers: PEERS := true
 bench-peers: ROUND := 2s
-bench-peers: export CGO_ENABLED := 0
-bench-peers: export TRUNKLINE_TEST_REQUIRE := 1
-bench-peers: ## measure beside Kafka and JetStream, and rewrite docs/reference/benchmarks.md and the README's figures; as root on Debian it installs what it needs
+bench-peers: ## measure many more loads in short rounds, and rewrite their part of docs/reference/benchmarks.md; as root on Debian it installs what it needs
 	$(call apt-install,$(BENCH_PACKAGES))
 	$(GO) test -run '^$$' -bench 'Peers$$' -benchtime 1x -timeout 0 ./server/test/bench \
 		-rows '$(ROWS)' -rounds $(ROUNDS) -round $(ROUND) -peers=$(PEERS) -bare=$(BARE) -other '$(abspath $(OTHER))' \

@@ -9,18 +9,27 @@ import (
 )
 
 var (
-	roundTime  = flag.Duration("round", 2*time.Second, "about how long each system runs in a round of BenchmarkPeers; also scales BenchmarkCloudDisk")
+	roundTime  = flag.Duration("round", 2*time.Second, "about how long each system runs in a round; also scales BenchmarkCloudDisk")
 	roundCount = flag.Int("rounds", 3, "rounds of each row of BenchmarkPeers, after one to warm up")
-	rowList    = flag.String("rows", "", "rows of BenchmarkPeers, such as 2,13,18a; empty: all")
+	rowList    = flag.String("rows", "", "rows of BenchmarkPeers or BenchmarkHeadline, such as 2,13,18a; empty: all")
 	withPeers  = flag.Bool("peers", true, "whether BenchmarkPeers runs Kafka and JetStream")
 	withBare   = flag.Bool("bare", true, "whether BenchmarkPeers runs the bare server")
-	pagePath   = flag.String("page", "", "page into which BenchmarkPeers writes the results, if it runs all rows with all systems")
+	pagePath   = flag.String("page", "", "page into which BenchmarkPeers and BenchmarkHeadline write the results of a full run")
 )
 
-// comparison is a run of BenchmarkPeers.
+// comparison is a run of BenchmarkPeers or BenchmarkHeadline.
 type comparison struct {
 	drivers drivers
-	run     savedRun
+	saved   savedRun
+}
+
+// newComparison resumes the run in the file of -results, if that has the same rounds and flags.
+func newComparison(b *testing.B, rounds, flags string, chosen []row) comparison {
+	saved, err := savedRun{describeRun(rounds), flags, map[string]measurement{}}.resume(*savedPath, chosen)
+	must(b, err)
+	must(b, saved.save(*savedPath)) // a wrong path fails before the first row
+	b.Setenv("TMPDIR", b.TempDir()) // killed servers leave the directories of their sockets there
+	return comparison{drivers: newDrivers(b), saved: saved}
 }
 
 // BenchmarkPeers is make bench-peers. docs/reference/benchmarks.md describes the method.
@@ -31,23 +40,19 @@ func BenchmarkPeers(b *testing.B) {
 		b.Fatalf("-rows %q selects nothing, or there is no round", *rowList)
 	}
 	flags := fmt.Sprintf("-peers=%v -bare=%v -equal=%s -other=%s", *withPeers, *withBare, *equalList, *otherBuild)
-	run, err := savedRun{describeRun(*roundCount, *roundTime), flags, map[string]measurement{}}.resume(*savedPath, chosen)
-	must(b, err)
-	must(b, run.save(*savedPath))   // a wrong path fails before the first row
-	b.Setenv("TMPDIR", b.TempDir()) // killed servers leave the directories of their sockets there
-	c := comparison{drivers: newDrivers(b), run: run}
+	c := newComparison(b, fmt.Sprintf("%d of %v", *roundCount, *roundTime), flags, chosen)
 	for _, servers := range []int{1, copies} {
 		for _, peer := range []string{"Kafka", idempotent, "JetStream"} {
-			group := slices.DeleteFunc(run.missing(chosen), func(r row) bool { return r.servers != servers || r.peer() != peer })
+			group := slices.DeleteFunc(c.saved.missing(chosen), func(r row) bool { return r.servers != servers || r.peer() != peer })
 			if len(group) > 0 {
 				b.Run(fmt.Sprint(servers, peer), func(b *testing.B) { c.runGroup(b, group) })
 			}
 		}
 	}
 	var results []result
-	description := run.Description
+	description := c.saved.Description
 	for _, r := range chosen {
-		if found, ok := run.Rows[r.id]; ok {
+		if found, ok := c.saved.Rows[r.id]; ok {
 			results = append(results, r.result(found))
 		} else {
 			b.Errorf("row %s has no result", r.id)
@@ -58,8 +63,7 @@ func BenchmarkPeers(b *testing.B) {
 	isFullRun := *rowList == "" && *withPeers && *withBare
 	if *pagePath != "" && isFullRun && len(results) > 0 {
 		must(b, writePage(*pagePath, description, results))
-		must(b, replaceGenerated("README.md", goals(results)))
-		must(b, replaceGenerated(projectReadme, readmeSection(results)))
+		must(b, replaceGenerated("README.md", peersTarget, goals(results)))
 	}
 }
 
@@ -106,7 +110,7 @@ func (c comparison) runRow(b *testing.B, r row, kafka *kafkaServers) {
 		all = append(all, r.contender(b, r.defaultPeer(b, kafka), c.drivers, *roundTime))
 	}
 	if hasColumns {
-		all = append(all, r.contender(b, r.syncingPeer(b, kafka), c.drivers, *roundTime))
+		all = append(all, r.contender(b, r.syncingPeer(b, site{kafka: kafka}), c.drivers, *roundTime))
 	}
 	if *withBare && r.hasBare {
 		all = append(all, r.onDriver.bareContenders(b, c.drivers.get(b, java), *roundTime)...)
@@ -114,8 +118,8 @@ func (c comparison) runRow(b *testing.B, r row, kafka *kafkaServers) {
 	for b.Loop() {
 		measured := r.compare(b, all, *roundCount, *roundTime)
 		measured.PeerCold = kafka != nil && kafka.cold
-		c.run.Rows[r.id] = measured
-		must(b, c.run.save(*savedPath))
+		c.saved.Rows[r.id] = measured
+		must(b, c.saved.save(*savedPath))
 	}
 }
 
@@ -128,11 +132,11 @@ func (r row) defaultPeer(tb testing.TB, kafka *kafkaServers) system {
 }
 
 // syncingPeer works like defaultPeer, but the peer waits for fsync.
-func (r row) syncingPeer(tb testing.TB, kafka *kafkaServers) system {
-	if kafka != nil {
-		return system{name: syncedPeerName, log: kafka.withSyncs()}
+func (r row) syncingPeer(tb testing.TB, at site) system {
+	if at.kafka != nil {
+		return system{name: syncedPeerName, log: at.kafka.withSyncs()}
 	}
-	return system{name: syncedPeerName, streams: startJetStreamOn(tb, tempDirs(tb, r.servers), syncAlways)}
+	return system{name: syncedPeerName, streams: startJetStreamOn(tb, at.newDirs(tb, r.servers), syncAlways)}
 }
 
 // TestEveryLoadIsMeasurable leaves out the JVM and clusters of nats-server, which take long to start.

@@ -29,6 +29,8 @@ type defaultLoad struct {
 	producers  int // 0: one
 	batchBytes int // Java's batch.size; 0: the default
 	workers    int // Java's share consumers, which are measured in place of the producer
+
+	topicPerTurn bool // for a producer at full speed, whose many long rounds would otherwise fill the disk
 }
 
 func (l defaultLoad) String() string {
@@ -68,13 +70,16 @@ func (l defaultLoad) producerSet(address, topic string) producerSet {
 		keyed: l.keyed, commits: l.commits, batchBytes: l.batchBytes}
 }
 
-// prepare creates one topic for all rounds, so that they measure logs that are already growing.
+// prepare creates one topic for all rounds, so that they measure logs that are already growing, unless topicPerTurn is set.
 func (l defaultLoad) prepare(tb testing.TB, s logServers, d *driver, length time.Duration) turn {
 	if l.workers > 0 {
 		return l.prepareWorkers(tb, s, d, length)
 	}
 	if l.library == java && !d.warm {
 		warmUpDriver(tb, s, d, 5*length)
+	}
+	if l.topicPerTurn {
+		return l.onNewTopics(tb, s, d, length)
 	}
 	if l.steady {
 		length *= 2 // the tail comes from rare events
@@ -107,6 +112,19 @@ func (l defaultLoad) prepare(tb testing.TB, s logServers, d *driver, length time
 			timed(work)
 		}
 		d.close(tb)
+	}
+}
+
+// onNewTopics returns a turn that creates and removes its topic.
+func (l defaultLoad) onNewTopics(tb testing.TB, s logServers, d *driver, length time.Duration) turn {
+	return func(_ int, timed func(func() reading)) {
+		topic := newName()
+		s.create(tb, topic, l.partitions)
+		d.open(tb, l.producerSet(s.kafkaAddress(), topic))
+		d.sendFor(tb, length/10) // so that the logs are already growing
+		timed(func() reading { return d.sendFor(tb, length) })
+		d.close(tb)
+		s.remove(tb, topic)
 	}
 }
 

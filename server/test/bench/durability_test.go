@@ -8,16 +8,12 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-const (
-	mainRows   = "1,3,4,6d,10a,11,12a,12c,13a,13b,14a,14b,15b,16b,18a"
-	readmeRows = "3,4,10a,12a,12c,13b,14b,15b,16b,18a"
-)
+const mainRows = "1,3,4,6d,10a,11,12a,12c,13a,13b,14a,14b,15b,16b,18a"
 
 var equalList = flag.String("equal", mainRows, "rows that BenchmarkPeers also measures at equal durability; empty: all")
 
@@ -25,15 +21,6 @@ var equalList = flag.String("equal", mainRows, "rows that BenchmarkPeers also me
 const (
 	unsyncedName   = "this, no fsync"
 	syncedPeerName = "peer, fsync"
-)
-
-// column is a pair of durabilities, that of Trunkline and that of its peer.
-type column string
-
-const (
-	withoutFsync column = "Both without fsync"
-	withFsync    column = "Both with fsync"
-	withDefaults column = "Both with their defaults"
 )
 
 var (
@@ -112,32 +99,6 @@ func durabilityTable(results []result) string {
 	return titled("The main loads at equal durability", intro, table(lines, "Load", string(withoutFsync), string(withFsync), string(withDefaults), "Row"))
 }
 
-// readmeSection returns the results for the project's README.
-func readmeSection(results []result) string {
-	const intro = "By default, Trunkline waits for fsync on every replica, and Kafka and JetStream do not. The table shows Trunkline's\n" +
-		"speed divided by the other system's, so **a ratio below 1 means that Trunkline is slower**. The client and all servers\n" +
-		"share the cores and the disk of one small machine.\n\n"
-	var lines, coldNote string
-	for _, r := range ordered(results) {
-		if !r.hasAllColumns() || !r.isIn(readmeRows) {
-			continue
-		}
-		if r.peerCold {
-			coldNote = "\nIn a row marked \"cold\", Kafka's JVM was still compiling, so the ratios favour Trunkline.\n"
-		}
-		cells := []string{r.speedName(), r.peer()}
-		for _, c := range columns {
-			pair, _ := r.in(c)
-			cells = append(cells, pair.ratioText())
-		}
-		lines += tableLine(cells...)
-	}
-	countIntro := fmt.Sprintf("\nThe next table counts all measured loads, where level means within %d %%. Only the main loads run at equal durability.\n\n",
-		noisePercent)
-	loads := table(lines, "Load", "Compared with", string(withoutFsync), string(withFsync), string(withDefaults))
-	return intro + loads + coldNote + countIntro + countTable(results)
-}
-
 func TestColumnsShareTheirContenders(t *testing.T) {
 	full := madeUp("13b", 100, 200, 0) // 300 without fsync, and 50 for the peer with fsync
 	for _, c := range []struct {
@@ -177,30 +138,6 @@ func TestGoalIsLowerWhereTheClientUsesMostCPU(t *testing.T) {
 		verdicts := r.equalVerdicts()
 		if pair.markedRatio() != c.cell || c.verdict == "" && len(verdicts) > 0 || c.verdict != "" && !slices.Contains(verdicts, c.verdict) {
 			t.Errorf("%s: got %q and %q", c.name, pair.markedRatio(), verdicts)
-		}
-	}
-}
-
-func TestReadmeShowsItsLoadsAndCountsAll(t *testing.T) {
-	text := readmeSection([]result{madeUp("13a", 30, 200, 0), madeUp("13b", 100, 200, 0), madeUp("13c", 1, 1, 0), madeUp("19a", 2, 1, 0)})
-	for _, want := range []string{
-		"|---|\n| Java: 100 partitions | Kafka | 1.50 | 2.00 | **0.50** |\n\n",
-		"| Both without fsync | 1 load (1.50) | – | 1 load (0.45) |",
-		"| Both with fsync | 1 load (2.00) | – | 1 load (0.60) |",
-		"| Both with their defaults | – | 1 load (1.00) | 2 loads (0.15 to 0.50) |",
-	} {
-		if !strings.Contains(text, want) {
-			t.Errorf("want %q in\n%s", want, text)
-		}
-	}
-	cold := madeUp("15b", 1, 1, 0)
-	cold.peerCold = true
-	if strings.Contains(text, "cold") || !strings.Contains(readmeSection([]result{cold}), `marked "cold"`) {
-		t.Error("the note about a cold JVM does not follow the results")
-	}
-	for id := range strings.SplitSeq(readmeRows, ",") {
-		if chosen := selectRows(id); len(chosen) != 1 || !chosen[0].isIn(mainRows) {
-			t.Errorf("row %s is not a main load", id)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,12 +28,18 @@ type kafkaServers struct {
 	cold      bool // the warm-up ended before the JVM's compiler had finished
 	syncs     bool // new topics sync each batch
 	hasShared bool // the brokers have warmed up with share consumers
+
+	warmUpLimit time.Duration // 0: see warmUpMax
 }
 
-func startKafka(tb testing.TB, n int) *kafkaServers {
+func startKafka(tb testing.TB, n int) *kafkaServers { return startKafkaOn(tb, tempDirs(tb, n)) }
+
+// startKafkaOn starts a broker on each data directory.
+func startKafkaOn(tb testing.TB, dirs []string) *kafkaServers {
+	n := len(dirs)
 	k, java := &kafkaServers{}, kafkad.Find(tb).Tuned()
 	k.processes = started(func() { // the numbers of threads are Kafka's defaults, which kafkad lowers
-		k.brokers = kafkad.StartCluster(tb, java, n, "num.network.threads=3", "num.io.threads=8",
+		k.brokers = kafkad.StartCluster(tb, java, dirs, "num.network.threads=3", "num.io.threads=8",
 			"log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=100", "min.insync.replicas="+strconv.Itoa(n/2+1),
 			"transaction.state.log.replication.factor="+strconv.Itoa(n), "transaction.state.log.min.isr="+strconv.Itoa(n/2+1),
 			"share.coordinator.state.topic.replication.factor="+strconv.Itoa(n), "share.coordinator.state.topic.min.isr="+strconv.Itoa(n/2+1),
@@ -58,7 +65,7 @@ func (k *kafkaServers) warmUp(tb testing.TB, d *driver, length time.Duration) {
 
 // warmUpWith repeats a load that takes length, until the JVM's compiler takes less than a sixth of Kafka's processor time.
 func (k *kafkaServers) warmUpWith(tb testing.TB, length time.Duration, load func() (rate float64)) {
-	end := time.Now().Add(warmUpMax(len(k.brokers), length))
+	end := time.Now().Add(cmp.Or(k.warmUpLimit, warmUpMax(len(k.brokers), length)))
 	k.cold = true
 	for k.cold && time.Now().Before(end) {
 		compilerBefore := k.compilerSeconds()

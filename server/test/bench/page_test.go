@@ -10,7 +10,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	nats "github.com/nats-io/nats-server/v2/server"
 	"golang.org/x/sys/unix"
@@ -19,28 +18,30 @@ import (
 )
 
 const (
-	chartName     = "benchmarks.svg"
-	projectReadme = "../../../README.md"
+	chartName   = "benchmarks.svg"
+	peersTarget = "bench-peers"
 )
 
-// generated matches the part of the page that writePage replaces.
-var generated = regexp.MustCompile(`(?s)(<!-- make bench-peers writes from here -->\n).*(<!-- to here -->\n)`)
+// generatedBy matches the part of a page that a target of make replaces.
+func generatedBy(target string) *regexp.Regexp {
+	return regexp.MustCompile(`(?s)(<!-- make ` + target + ` writes from here -->\n).*?(<!-- to here -->\n)`)
+}
 
 // writePage replaces the results in a page, and the chart beside it.
 func writePage(path, run string, results []result) error {
 	text := fmt.Sprintf("%s%s\n![The ratio of each load](%s)\n%s", run, summary(results), chartName, tables(results))
-	if err := replaceGenerated(path, text); err != nil {
+	if err := replaceGenerated(path, peersTarget, text); err != nil {
 		return err
 	}
 	return os.WriteFile(filepath.Join(filepath.Dir(path), chartName), []byte(chart(results)), 0o644)
 }
 
-func replaceGenerated(path, text string) error {
+func replaceGenerated(path, target, text string) error {
 	old, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
-	at := generated.FindSubmatchIndex(old)
+	at := generatedBy(target).FindSubmatchIndex(old)
 	if at == nil {
 		return fmt.Errorf("%s has no place for the results", path)
 	}
@@ -48,16 +49,16 @@ func replaceGenerated(path, text string) error {
 }
 
 // describeRun returns the lines about the machine and the programs.
-func describeRun(rounds int, length time.Duration) string {
+func describeRun(rounds string) string {
 	var info unix.Sysinfo_t
 	_ = unix.Sysinfo(&info) // cannot fail
 	commit, err := exec.Command("git", "describe", "--always", "--dirty").Output()
 	if err != nil {
 		commit = []byte("unknown")
 	}
-	return fmt.Sprintf("Machine: %s, %.0f GiB, %s.\nTrunkline %s, Kafka %s, nats-server %s. Rounds: %d of %v.\n",
+	return fmt.Sprintf("Machine: %s, %.0f GiB, %s.\nTrunkline %s, Kafka %s, nats-server %s. Rounds: %s.\n",
 		strings.TrimPrefix(machine()[0], "machine: "), float64(info.Totalram)*float64(info.Unit)/(1<<30), fileSystem(os.TempDir()),
-		strings.TrimSpace(string(commit)), kafkad.Version, nats.VERSION, rounds, length)
+		strings.TrimSpace(string(commit)), kafkad.Version, nats.VERSION, rounds)
 }
 
 // chart draws the ratios as bars on a logarithmic scale, with a panel for each column. It has a background of its own,
@@ -131,12 +132,10 @@ func madeUp(id string, ours, theirs, diskLimit float64) result {
 	return r
 }
 
-func TestFilesOfAFullRunHaveAPlaceForResults(t *testing.T) {
-	for _, path := range []string{projectReadme, "README.md"} {
-		text, err := os.ReadFile(path)
-		if err != nil || !generated.Match(text) {
-			t.Errorf("%s has no place for the results: %v", path, err)
-		}
+func TestContributorsPageHasAPlaceForGoals(t *testing.T) {
+	text, err := os.ReadFile("README.md")
+	if err != nil || !generatedBy(peersTarget).Match(text) {
+		t.Errorf("README.md has no place for the goals: %v", err)
 	}
 }
 
@@ -160,7 +159,7 @@ func TestPageOfAFullRunHasEveryRow(t *testing.T) {
 			}
 		}
 	}
-	for line := range strings.SplitSeq(string(page)+readmeSection(results), "\n") {
+	for line := range strings.SplitSeq(string(page), "\n") {
 		if !strings.HasPrefix(line, "|") && len([]rune(line)) > 120 {
 			t.Errorf("a line is too long for the manual: %s", line)
 		}
@@ -179,6 +178,7 @@ func TestPageMarksMissedGoalsAndKeepsItsText(t *testing.T) {
 	must(t, err)
 	path := filepath.Join(t.TempDir(), "page.md")
 	must(t, os.WriteFile(path, old, 0o644))
+	generated := generatedBy(peersTarget)
 	for _, c := range []struct {
 		result
 		want string
@@ -208,7 +208,7 @@ func TestPageMarksMissedGoalsAndKeepsItsText(t *testing.T) {
 		{madeUp("16c", 2, 1, 0), "| 16c | disk 1.00 ≤ 1.2 |"},
 		{madeUp("18a", 6, 5, 0), "| 18a | 6.00 ms ≤ 7.00 ms |"},
 	} {
-		must(t, writePage(path, describeRun(1, time.Second), []result{c.result}))
+		must(t, writePage(path, describeRun("1 of 1s"), []result{c.result}))
 		page, _ := os.ReadFile(path)
 		if !strings.Contains(string(page)+goals([]result{c.result}), c.want) ||
 			string(generated.ReplaceAll(page, nil)) != string(generated.ReplaceAll(old, nil)) {

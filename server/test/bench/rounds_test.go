@@ -141,24 +141,41 @@ func (r row) contender(tb testing.TB, s system, clients drivers, length time.Dur
 	}
 }
 
-// compare runs a round to warm up, and then count rounds. The systems take turns to be first.
+// compare runs a round to warm up, and then count rounds.
 func (r row) compare(tb testing.TB, all []contender, count int, length time.Duration) measurement {
 	byName := map[string]readings{}
 	var diskLimits []float64
 	for round := range 1 + count {
-		for i := range all {
-			c := all[(round+i)%len(all)]
-			s := c.measure(tb, round, length)
-			fmt.Printf("row %s, round %d, %-15s %v\n", r.id, round, c.name+":", s)
-			if round > 0 {
-				byName[c.name] = append(byName[c.name], s)
-			}
-		}
+		r.runRound(tb, all, round, length).addTo(byName, round)
 		if round > 0 {
 			diskLimits = append(diskLimits, r.measureDisk(tb, length))
 		}
 	}
 	return measurement{Readings: byName, DiskLimits: diskLimits}
+}
+
+// roundReadings are those of one round, by the name of the contender.
+type roundReadings map[string]reading
+
+// runRound gives each contender a turn. From round to round, another contender is first.
+func (r row) runRound(tb testing.TB, all []contender, round int, length time.Duration) roundReadings {
+	got := roundReadings{}
+	for i := range all {
+		c := all[(round+i)%len(all)]
+		got[c.name] = c.measure(tb, round, length)
+		fmt.Printf("row %s, round %d, %-15s %v\n", r.id, round, c.name+":", got[c.name])
+	}
+	return got
+}
+
+// addTo appends the readings, except those of round 0, which is the warm-up.
+func (got roundReadings) addTo(byName map[string]readings, round int) {
+	if round == 0 {
+		return
+	}
+	for name, s := range got {
+		byName[name] = append(byName[name], s)
+	}
 }
 
 func (s reading) String() string {

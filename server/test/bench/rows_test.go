@@ -13,7 +13,7 @@ const (
 	javaLargeBatch = 256 << 10 // 16 times Java's default batch.size
 )
 
-// row is a load of BenchmarkPeers.
+// row is a load of BenchmarkPeers or BenchmarkHeadline.
 type row struct {
 	id, load string
 	servers  int
@@ -27,6 +27,7 @@ type row struct {
 
 	sameClient bool // onLog uses franz-go for Trunkline too
 	hasBare    bool // the bare server runs too
+	isLive     bool // onStreams uses only live subjects
 }
 
 // rowKind is the figure that a row compares.
@@ -144,6 +145,8 @@ func (r row) withoutTransactions() row {
 
 func (r row) peer() string {
 	switch {
+	case r.isLive:
+		return "nats-server"
 	case r.onStreams != nil:
 		return "JetStream"
 	case r.hasTransactions() && r.onDriver.commits == timedCommits:

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-var savedPath = flag.String("results", "", "file in which BenchmarkPeers saves each row; rows that the file already has are not measured again")
+var savedPath = flag.String("results", "", "file in which a comparison saves each row; rows that the file already has are not measured again")
 
 // savedRun has the finished rows of a run, so that a run that has failed or was interrupted can be completed.
 type savedRun struct {
@@ -24,7 +24,7 @@ type savedRun struct {
 // measurement is what the rounds of a row have produced.
 type measurement struct {
 	Readings   map[string]readings // by the name of the contender
-	DiskLimits []float64
+	DiskLimits []float64           // by round: see measureDisk; for a headline load, the ms of a small fsync
 	PeerCold   bool
 }
 

@@ -28,7 +28,7 @@ const (
 	diskBytesPerSecond      = 125_000_000
 	diskOperationBytesMax   = 256 << 10             // a larger request counts as several operations
 	diskBurst               = 20 * time.Millisecond // how long unused capacity stays available
-	diskImageBytes          = 16 << 30              // only the written parts take memory
+	diskImageBytes          = 8 << 30               // only the written parts take memory
 )
 
 // slowDisk is ext4 with its journal on a simulated block device, so the file system's own writes count. The device is a
@@ -132,7 +132,7 @@ func mountImage(dir string) error {
 
 // mountExt4 formats an image of zeros and mounts it. Unmounting releases the loop device.
 func mountExt4(image, root string) error {
-	if _, err := runTool("mkfs.ext4", "-q", "-E", "nodiscard,lazy_itable_init=1,lazy_journal_init=1", image); err != nil {
+	if _, err := runTool("mkfs.ext4", "-q", "-J", "size=128", "-E", "nodiscard,lazy_itable_init=1,lazy_journal_init=1", image); err != nil {
 		return err
 	}
 	device, err := runTool("losetup", "--find", "--show", "--direct-io=on", image) // direct I/O keeps a request whole

@@ -127,15 +127,14 @@ func waitingPublishers(streams int) func(testing.TB, streamServers, time.Duratio
 	}
 }
 
-// publishAhead is PublishAsync with the library's default of 4,000 pending records. It stops early at the end of the
-// round, because a server with an fsync for each record would take many times as long.
+// publishAhead is PublishAsync with the library's default of 4,000 pending records.
 func publishAhead(tb testing.TB, s streamServers, length time.Duration) turn {
-	subject, records := s.create(tb, 1)[0], perSecond(streamRecords, length)
+	subject := s.create(tb, 1)[0]
 	return func(round int, timed func(func() reading)) {
 		timed(func() reading {
 			end := time.Now().Add(length)
 			sent, _, err := publishAsyncWhile(s.address(round), subject, func(sent int) bool {
-				return sent < records && (sent == 0 || sent%256 > 0 || time.Now().Before(end))
+				return sent == 0 || sent%256 > 0 || time.Now().Before(end)
 			})
 			must(tb, err)
 			return reading{records: sent, valueBytes: recordBytes}

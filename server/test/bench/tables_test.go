@@ -139,9 +139,10 @@ func (r result) ratioText() string {
 	return fmt.Sprintf("%.2f", r.ratio())
 }
 
-// markedRatio adds the marks that the page explains above its results.
-func (r result) markedRatio() string {
-	text := r.ratioText()
+func (r result) markedRatio() string { return r.ratioText() + r.marks() }
+
+// marks returns the marks that the page explains above its results.
+func (r result) marks() (text string) {
 	if r.isClientBound() {
 		text += "†"
 	}

@@ -62,17 +62,20 @@ func NewBroker(t testing.TB, j *Java, settings ...string) *Broker {
 	return b
 }
 
-// StartCluster starts the brokers 1 to n, each of which is also a controller. It does not wait for them; see Await.
-func StartCluster(t testing.TB, j *Java, n int, settings ...string) []*Broker {
+// StartCluster starts a broker on each data directory, with the ids from 1 on. Each broker is also a controller. It does
+// not wait for them; see Await.
+func StartCluster(t testing.TB, j *Java, dirs []string, settings ...string) []*Broker {
 	t.Helper()
+	n := len(dirs)
 	controllers, voters, brokers := make([]string, n), make([]string, n), make([]*Broker, n)
 	for i := range n {
 		controllers[i] = harness.FreeAddress(t)
 		voters[i] = fmt.Sprintf("%d@%s", i+1, controllers[i])
 	}
 	for i := range n {
-		own := []string{fmt.Sprint("node.id=", i+1), "controller.quorum.voters=" + strings.Join(voters, ",")}
+		own := []string{fmt.Sprint("node.id=", i+1), "controller.quorum.voters=" + strings.Join(voters, ","), "log.dirs=" + dirs[i]}
 		brokers[i] = configure(t, j, controllers[i], append(own, settings...))
+		brokers[i].Data = dirs[i]
 		brokers[i].format(t)
 	}
 	for _, b := range brokers {
