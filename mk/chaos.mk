@@ -1,6 +1,6 @@
 # Long runs with injected faults, and fuzzing.
 
-.PHONY: chaos chaos-combined chaos-groups chaos-bridge chaos-cluster chaos-growth chaos-plugins chaos-brokers fuzz
+.PHONY: chaos chaos-combined chaos-groups chaos-bridge chaos-cluster chaos-overload chaos-growth chaos-plugins chaos-brokers fuzz
 
 FUZZTIME  ?= 10m
 ROUNDS    ?= 1000
@@ -17,6 +17,7 @@ BROKERKILLS ?= 15
 CHAOSTIME ?= 30m
 CHAOSSEED ?= 0
 SWAPS     ?= 1000
+OVERLOAD  ?= 5m
 METADATA  ?= zookeeper
 
 # Faults for long: power losses, full disks and kills on real file systems, kills at every named step of the lease, crashes
@@ -45,6 +46,10 @@ chaos-cluster: export PATH := $(PATH):$(CONDA)/bin
 chaos-cluster: system-tools conda-tools ## random faults in a replicated cluster for CHAOSTIME; as root
 	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 0 ./server/test/release/chaos/cluster -time $(CHAOSTIME) -seed $(CHAOSSEED) \
 		-metadata $(METADATA) $(if $(filter etcd quorum,$(METADATA)),-run RandomFaults,-sound)
+
+# METADATA selects the store, as above.
+chaos-overload: system-tools ## give a cluster under load a twentieth of its CPU time for OVERLOAD; as root
+	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 0 -run Overload ./server/test/release/chaos/cluster -overload $(OVERLOAD) -metadata $(METADATA)
 
 # Three brokers become five, one is drained and removed, one dies and is replaced, and all restart in turn.
 chaos-growth: system-tools ## grow, shrink and heal a cluster under load
