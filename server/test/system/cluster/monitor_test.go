@@ -101,10 +101,10 @@ func TestMetricsAndClientsFollowTheDeathOfABroker(t *testing.T) {
 }
 
 func checkNames(t *testing.T, brokers []*testcluster.Broker) {
-	// These need a bridge, TLS, a mirror or an identity provider, whose tests read them.
+	// These need a bridge, TLS, a mirror, an identity provider or a slow disk, whose tests read them.
 	exist := []string{"trunkline_bridge_up", "trunkline_certificate_expiry_timestamp_seconds", "trunkline_certificate_renewal_timestamp_seconds",
 		"trunkline_mirror_up", "trunkline_mirror_topics", "trunkline_mirror_lag_offsets", "trunkline_mirror_lost_offsets", "trunkline_mirror_grown_offsets",
-		"trunkline_mirror_role", "trunkline_auth_provider_usable", "trunkline_auth_provider_keys_age_seconds"}
+		"trunkline_mirror_role", "trunkline_auth_provider_usable", "trunkline_auth_provider_keys_age_seconds", "trunkline_slow_disk_lag_records"}
 	metric := regexp.MustCompile(`\b(trunkline|process|go)_\w+`)
 	harness.Eventually(t, "the metrics of the group", func() bool {
 		exist = append(exist, metric.FindAllString(regexp.MustCompile(`(?m)^#.*`).ReplaceAllString(scrape(t, brokers...), ""), -1)...)

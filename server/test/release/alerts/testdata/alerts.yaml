@@ -81,3 +81,11 @@ tests:
       - {eval_time: 90m, expr: count(ALERTS), exp_samples: []}
       - {eval_time: 130m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [{labels: '{alertname="TrunklineProviderKeysStale"}', value: 1}]}
       - {eval_time: 1450m, expr: 'count(ALERTS{alertstate="firing"})', exp_samples: [{labels: '{}', value: 2}]}
+  - name: a slow disk raises one alert, also while it keeps up
+    interval: 1m
+    input_series:
+      - {series: 'trunkline_slow_disk_lag_records{job="trunkline",instance="a"}', values: 0x30 stale}
+      - {series: 'trunkline_problems{job="trunkline",instance="a",kind="disk_slow"}', values: 1x30 0x10}
+    promql_expr_test:
+      - {eval_time: 20m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [{labels: '{alertname="TrunklineSlowDisk"}', value: 1}]}
+      - {eval_time: 35m, expr: count(ALERTS), exp_samples: []}
