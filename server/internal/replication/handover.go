@@ -35,7 +35,7 @@ type leading struct {
 	searched      time.Time     // when it last searched a successor because of its disk
 	yielded       time.Time     // when it last queued a handover because its disk is slow
 	balance       balanceTimer
-	survey        *replica.Survey // that the state machine has
+	survey        *replica.Survey // the last survey that was passed to the state machine
 }
 
 // trouble is the state of handovers and repairs. Guarded by driver.mu.

@@ -38,7 +38,7 @@ type Options struct {
 	// SaveCopy returns nil when the broker's copy of the metadata has all earlier changes.
 	SaveCopy       func(ctx context.Context) error
 	ElectsEarly    func() bool            // the level of the cluster permits it
-	DetectsSilence func() bool            // likewise; earlier versions send too few heartbeats
+	DetectsSilence func() bool            // the level of the cluster permits it; earlier versions send too few heartbeats
 	Meshes         func() []*peer.Mesh    // all connections with other brokers
 	IsConnected    func() bool            // with all running brokers; otherwise this one gets no leadership for balance
 	Survey         func() *replica.Survey // nil result: no disk is slow; see Manager.Resurvey

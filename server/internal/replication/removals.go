@@ -18,7 +18,7 @@ import (
 
 // The removals of a stream take no offsets, so they travel beside the log. The leader answers a fetch with replyRemovals
 // until the follower has stored them. So a follower that lacks some neither gets nor acknowledges later records.
-// A follower for which no removal waits is exempt from the newest ones, because it might never catch up with them.
+// A follower that is neither in sync nor joining may lack the newest removals, because it might never catch up with them.
 
 // removalsRequest is the body of peer.KindRemovals, as JSON. The answer is the result of removal.Store.Export. A single
 // byte means that the broker does not lead in this epoch.

@@ -24,7 +24,7 @@ type savedRun struct {
 // measurement is what the rounds of a row have produced.
 type measurement struct {
 	Readings   map[string]readings // by the name of the contender
-	DiskLimits []float64           // by round: see measureDisk; for a headline load, the ms of a small fsync
+	DiskLimits []float64           // each round's result of measureDisk, or for a headline load the milliseconds of a small fsync
 	PeerCold   bool
 }
 

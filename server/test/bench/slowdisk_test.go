@@ -37,7 +37,7 @@ const (
 //
 // The FUSE server is a process of its own. A killed process that waits for its own FUSE server would never end.
 type slowDisk struct {
-	root        string // of ext4
+	root        string // the mount point of ext4
 	controlPath string // see controlFile
 }
 

@@ -96,7 +96,7 @@ func (j *judge) compare(now time.Time, others []speed, brokers int) {
 	case !j.isSlow && 2*faster > brokers:
 		j.beginProbation(now)
 	case !j.isSlow:
-	case hasWorse: // that disk can step aside only after this one has returned
+	case hasWorse: // the worse disk can step aside only after this disk has returned
 		j.trust(now)
 	case isMuchSlower(own.Median, j.reference):
 		j.lastSlow = now
