@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"runtime"
 	"sort"
 	"syscall"
 	"time"
@@ -213,10 +214,19 @@ func Send(nc syscall.Conn, size int64, progress func() error, put func(sock int,
 	return nil
 }
 
+// longSendBytes is the size from which a send takes much longer than waking a thread.
+const longSendBytes = 64 << 10
+
 // sendRange sends the bytes [at, end), waiting for the socket if needed, and returns the end of the sent part.
+//
+// It yields before a long send. When the socket has room again, Go continues this goroutine on the thread that was polling
+// the network, and no other thread reads requests for up to 10 ms. The yield makes an idle thread take over the polling.
 func sendRange(raw syscall.RawConn, at, end int64, put func(sock int, at, n int64) (int, error)) (next int64, err error) {
 	waitErr := raw.Write(func(sock uintptr) bool {
 		for at < end {
+			if end-at >= longSendBytes {
+				runtime.Gosched()
+			}
 			n, e := put(int(sock), at, end-at)
 			switch {
 			case n > 0:
