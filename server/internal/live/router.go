@@ -58,6 +58,23 @@ type Receiver interface {
 	WaitCaughtUp(stop <-chan struct{}, late <-chan time.Time)
 }
 
+// DirectReceiver is a Receiver whose output a publisher can send itself.
+type DirectReceiver interface {
+	Receiver
+	// SendNow sends the queued output if that needs no wait, and reports whether none is left.
+	SendNow() bool
+}
+
+// SendLone sends the output of a batch that has only one receiver, and reports whether Flush is unnecessary. A publisher
+// calls it at the end of its input, because waking another goroutine takes longer than a small write.
+func SendLone(receivers []Receiver) bool {
+	if len(receivers) != 1 {
+		return false
+	}
+	direct, ok := receivers[0].(DirectReceiver)
+	return ok && direct.SendNow()
+}
+
 // Subscriber receives the messages of a subscription.
 type Subscriber interface {
 	// Deliver accepts a message or returns false. A refused message is offered to another member of the queue group.

@@ -139,8 +139,10 @@ func (s *sender) SlowDown(live.Receiver) {}
 
 // flush ends the batch.
 func (s *sender) flush() {
-	for _, r := range s.unflushed {
-		r.Flush()
+	if !live.SendLone(s.unflushed) {
+		for _, r := range s.unflushed {
+			r.Flush()
+		}
 	}
 	clear(s.unflushed)
 	s.unflushed = s.unflushed[:0]

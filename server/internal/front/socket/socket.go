@@ -113,6 +113,21 @@ func (s Sender) Direct() (syscall.Conn, bool) {
 	return direct, err == nil
 }
 
+// TrySend writes as much of p as a Direct connection accepts at once, and returns how many bytes that was. It leaves
+// errors to a later Send.
+func (s Sender) TrySend(p []byte) (sent int) {
+	direct, ok := s.Direct()
+	if !ok || len(p) == 0 {
+		return 0
+	}
+	raw, err := direct.SyscallConn()
+	if err != nil {
+		return 0
+	}
+	_ = raw.Control(func(fd uintptr) { sent, _ = syscall.Write(int(fd), p) })
+	return max(sent, 0)
+}
+
 // copyBuffers hold parts of extents on their way to a connection with TLS.
 var copyBuffers = sync.Pool{New: func() any { return new([64 << 10]byte) }}
 

@@ -39,13 +39,11 @@ func (c *conn) flush() {
 	c.live.replies.flush()
 }
 
-// flushLast is flush at the end of the input. The reader sends the answers to gets itself, because waking the writer
-// takes longer than a get.
+// flushLast is flush at the end of the input.
 func (c *conn) flushLast() {
-	if s := &c.live.replies; len(s.unflushed) == 1 && s.unflushed[0] == c.box && c.box.SendNow(c.nc) {
-		s.unflushed, s.round = s.unflushed[:0], s.round+1
-	}
-	c.flush()
+	c.flushAcks()
+	c.live.flushLast()
+	c.live.replies.flushLast()
 }
 
 // paceMax is the longest time that a publisher waits for slow subscribers after each read from its socket. It is enough
@@ -58,10 +56,22 @@ func (s *livePublisher) flush() {
 	if len(s.unflushed) == 0 {
 		return
 	}
-	for i, r := range s.unflushed {
+	for _, r := range s.unflushed {
 		r.Flush()
-		s.unflushed[i] = nil
 	}
+	s.endBatch()
+}
+
+// flushLast is flush at the end of the input, where a lone receiver needs no wake-up.
+func (s *livePublisher) flushLast() {
+	if live.SendLone(s.unflushed) {
+		s.endBatch()
+	}
+	s.flush()
+}
+
+func (s *livePublisher) endBatch() {
+	clear(s.unflushed)
 	s.unflushed = s.unflushed[:0]
 	s.round++
 }

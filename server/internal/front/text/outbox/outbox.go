@@ -14,6 +14,7 @@
 package outbox
 
 import (
+	"net"
 	"sync"
 	"time"
 
@@ -45,19 +46,19 @@ type Outbox struct {
 
 	mu    sync.Mutex
 	ready *sync.Cond    // the writer waits here
-	freed chan struct{} // closed and replaced when there is room or the queue is empty
+	freed chan struct{} // closed when there is room or the queue is empty; nil: no caller waits
 	buf   []byte        // to be written next
 	order
 	held  int // bytes of the answers in queue and acks
 	spare spares
 	acks  []Ack // due on reply subjects: the writer publishes them
 
-	finished bool // no more answers follow: the writer ends after the last byte
-	dead     bool // the socket is of no use any more
-	sealed   bool // the last message is queued: nothing more is accepted, and buf is still sent
-	idle     bool // the writer waits for ready
-	begun    bool // SendNow has sent a part of the first frame in buf
-	paused   int  // calls of Pause without Resume
+	finished bool     // no more answers follow: the writer ends after the last byte
+	dead     bool     // the socket is of no use any more
+	sealed   bool     // the last message is queued: nothing more is accepted, and buf is still sent
+	idleConn net.Conn // the writer's connection while the writer waits for ready; otherwise nil
+	begun    bool     // SendNow has sent a part of the first frame in buf
+	paused   int      // calls of Pause without Resume
 
 	live       liveBytes
 	receipts   receipts
@@ -112,7 +113,7 @@ const (
 
 // New returns an empty outbox. Write must be called to send anything.
 func New(o Options) *Outbox {
-	b := &Outbox{opt: o, freed: make(chan struct{})}
+	b := &Outbox{opt: o}
 	b.ready = sync.NewCond(&b.mu)
 	b.pending.share.Of = o.Budget
 	return b
@@ -327,6 +328,9 @@ func (b *Outbox) wait(stop <-chan struct{}, late <-chan time.Time, enough func()
 			b.mu.Unlock()
 			return true
 		}
+		if b.freed == nil {
+			b.freed = make(chan struct{})
+		}
 		freed := b.freed
 		b.mu.Unlock()
 		select {
@@ -340,6 +344,8 @@ func (b *Outbox) wait(stop <-chan struct{}, late <-chan time.Time, enough func()
 }
 
 func (b *Outbox) freeLocked() {
-	close(b.freed)
-	b.freed = make(chan struct{})
+	if b.freed != nil {
+		close(b.freed)
+		b.freed = nil
+	}
 }

@@ -46,6 +46,7 @@ type liveBytes struct {
 	large           int        // of large stored records among the waiting messages; only the budget limits them
 	queued, sending int        // bytes in buf, and bytes that the writer has
 	batch           live.Batch // of the newest message; its publisher flushes the outbox
+	alternates      bool       // the batch before it had another publisher
 }
 
 // NewStream returns a stream without a limit.
@@ -140,6 +141,7 @@ func (b *Outbox) flushLocked(m *live.Message) {
 		m.From.SlowDown(b)
 	}
 	if b.live.batch != m.Batch {
+		b.live.alternates = b.live.batch.Publisher != m.Batch.Publisher
 		b.live.batch = m.Batch
 		m.From.FlushLater(b)
 	}

@@ -3,7 +3,6 @@ package outbox
 import (
 	"net"
 	"runtime"
-	"syscall"
 
 	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
 	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
@@ -29,9 +28,9 @@ func (b *Outbox) Write(nc net.Conn) error {
 	for {
 		b.mu.Lock()
 		for !b.dueLocked() {
-			b.idle = true
+			b.idleConn = nc
 			b.ready.Wait()
-			b.idle = false
+			b.idleConn = nil
 		}
 		switch {
 		case b.dead:
@@ -78,19 +77,25 @@ func (b *Outbox) Write(nc net.Conn) error {
 	}
 }
 
-// SendNow writes queued frames to the socket in the caller's goroutine, and reports whether none is left. It keeps the
-// lock during the write, which is small and does not wait.
-func (b *Outbox) SendNow(nc net.Conn) bool {
-	direct, ok := b.sender(nc).Direct()
+// directBytesMax is the largest output that SendNow writes. With more, the publisher gains from reading on meanwhile.
+const directBytesMax = 4 << 10
+
+// SendNow implements live.DirectReceiver. It keeps the lock during the write, which is small and does not wait.
+//
+// It leaves the messages of alternating publishers to the writer, which sends them with fewer system calls.
+func (b *Outbox) SendNow() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !ok || !b.idle || b.dead || b.sealed || len(b.buf) > bufferKeep || len(b.receipts.queued) > 0 {
+	isOpen := !b.dead && !b.sealed
+	if !isOpen || b.idleConn == nil || b.live.alternates || len(b.buf) > directBytesMax || len(b.receipts.queued) > 0 {
 		return false
 	}
-	raw, err := direct.SyscallConn()
-	if n := 0; err == nil && raw.Control(func(fd uintptr) { n, _ = syscall.Write(int(fd), b.buf) }) == nil && n > 0 { // the writer reports errors
-		b.buf = append(b.buf[:0], b.buf[n:]...)
-		b.sent.bytes, b.begun, b.live.queued = b.sent.bytes+int64(n), len(b.buf) > 0, min(b.live.queued, len(b.buf))
+	sent := b.sender(b.idleConn).TrySend(b.buf)
+	if sent > 0 {
+		b.buf = append(b.buf[:0], b.buf[sent:]...)
+		b.begun = len(b.buf) > 0
+		b.sent.bytes += int64(sent)
+		b.live.queued = min(b.live.queued, len(b.buf))
 		b.countLocked()
 		b.freeLocked()
 	}
