@@ -30,6 +30,7 @@ type progress struct {
 	fetched     time.Time     // when it fetched last
 	endThen     record.Offset // the end of the leader's log at that time
 	resting     bool          // see Rest
+	restart     restart       // the zero value: its last fetch was not below the start of the log
 }
 
 // updateInSync gives replicas that are new in the in-sync set the time to fetch, before they count as lagging. Removed
@@ -113,6 +114,7 @@ func (e Requested) apply(r *Replica, now time.Time) error {
 		return ErrOutdated
 	}
 	if e.Offset < r.log.start {
+		p.restart.begin(e.Offset, now)
 		r.emit(SendStart{To: e.By, Start: r.log.start})
 		return nil
 	}
@@ -157,6 +159,7 @@ func (r *Replica) update(p *progress, e Requested, now time.Time) {
 		p.caughtUp = p.fetched
 	}
 	p.incarnation, p.synced, p.fetched, p.endThen = e.By, e.Offset, now, end
+	p.restart = restart{}
 }
 
 // advance moves the high watermark as far as possible.

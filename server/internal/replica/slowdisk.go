@@ -3,6 +3,8 @@ package replica
 import (
 	"slices"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // copiesMin is the number of disks that a record reaches before its acknowledgement, even if a slow disk is left out.
@@ -60,6 +62,39 @@ func (r *Replica) isSetAside(broker int32, now time.Time) bool {
 	return remaining >= a.InSyncWithoutSlow(r.settings.MinInSync) && (spansRacks || s.sharesRack(first, broker))
 }
 
+// backlogMin is the number of records from which a log is worth copying for a follower that the leader does not need.
+const backlogMin = 1024
+
+// restart describes a follower that empties its log, because the leader has deleted the records that it asked for.
+type restart struct {
+	from  record.Offset // the offset that it asked for
+	since time.Time
+}
+
+// begin ignores a repeated request, so that a follower that cannot empty its log delays deletions only once.
+func (s *restart) begin(from record.Offset, now time.Time) {
+	if s.since.IsZero() || from != s.from {
+		*s = restart{from, now}
+	}
+}
+
+func (r *Replica) isRestarting(p *progress, now time.Time) bool {
+	return now.Sub(p.restart.since) <= r.settings.LagMax
+}
+
+func (r *Replica) hasBacklog() bool { return r.log.highWatermark-r.log.start >= backlogMin }
+
+// SlowAndRestarting returns the followers with a slow disk for which deletions must wait. The start of a work queue moves
+// faster than such a follower can empty its log, so it would otherwise never copy a record.
+func (r *Replica) SlowAndRestarting(now time.Time) (brokers []int32) {
+	for broker, p := range r.leading.followers {
+		if r.survey.IsSlow(broker) && r.isRestarting(p, now) && (r.hasBacklog() || !r.isSetAside(broker, now)) {
+			brokers = append(brokers, broker)
+		}
+	}
+	return brokers
+}
+
 // SlowAndBehind returns the followers of a leader that have a slow disk, are not in sync, and do not keep up either.
 func (r *Replica) SlowAndBehind(now time.Time) (brokers []int32) {
 	for _, broker := range r.assignment.Replicas {
@@ -67,7 +102,11 @@ func (r *Replica) SlowAndBehind(now time.Time) (brokers []int32) {
 		if r.role != leader || inSync || !r.survey.IsSlow(broker) {
 			continue
 		}
-		if p := r.leading.followers[broker]; p == nil || r.lags(p, now) && p.synced < r.log.highWatermark {
+		p := r.leading.followers[broker]
+		if p != nil && r.isRestarting(p, now) && !r.hasBacklog() {
+			continue
+		}
+		if p == nil || r.lags(p, now) && p.synced < r.log.highWatermark {
 			brokers = append(brokers, broker)
 		}
 	}

@@ -119,3 +119,44 @@ func TestWalkWithSlowDisksFindsNoViolation(t *testing.T) {
 		}
 	}
 }
+
+func TestDeletionsWaitForASlowFollowerThatEmptiesItsLog(t *testing.T) {
+	const start = 10
+	needed := &Survey{Slow: []int32{3}, Dependable: []Incarnation{brokerA}}
+	late := begin.Add(2 * lagMax)
+	for _, test := range []struct {
+		name      string
+		survey    *Survey
+		records   record.Offset // above the start
+		again     record.Offset // offset of a later fetch; 0: none
+		isAwaited bool
+		isBehind  bool
+	}{
+		{name: "it is needed", survey: needed, records: 1, isAwaited: true},
+		{name: "it is set aside, and lacks little", survey: slowC(), records: backlogMin - 1},
+		{name: "it is set aside, and lacks a backlog", survey: slowC(), records: backlogMin, isAwaited: true, isBehind: true},
+		{name: "its disk is not slow", records: backlogMin},
+		{name: "it makes no progress", survey: needed, records: 1, again: 1, isBehind: true},
+		{name: "the start has moved again", survey: needed, records: 1, again: 2, isAwaited: true},
+		{name: "it has reached the start", survey: needed, records: 1, again: start, isBehind: true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			end := start + test.records
+			r := newLeader(t, 2, Log{Next: end, HighWatermark: end}, brokerA, brokerB)
+			fetch := func(offset record.Offset) Event {
+				return Requested{brokerC, Fetch{Leader: brokerA, Epoch: 5, Offset: offset, LastEpoch: -1}}
+			}
+			now := begin
+			for _, e := range []Event{Surveyed{test.survey}, Trimmed{Start: start}, fetch(1)} {
+				step(t, r, now, e)
+			}
+			if test.again > 0 {
+				now = late
+				step(t, r, now, fetch(test.again))
+			}
+			if awaited, behind := r.SlowAndRestarting(now), r.SlowAndBehind(now); (awaited != nil) != test.isAwaited || (behind != nil) != test.isBehind {
+				t.Errorf("awaited: %v, behind: %v", awaited, behind)
+			}
+		})
+	}
+}
