@@ -51,6 +51,8 @@ type RestartCheck struct {
 	Broker int32  `json:"broker"`
 	Safe   bool   `json:"safe"`
 	Reason string `json:"reason,omitempty"` // why not
+	// Warning names a side effect of the check.
+	Warning string `json:"warning,omitempty"`
 	// Lasting means that waiting does not help, because a partition has no spare replica, or the cluster no spare voter.
 	Lasting    bool       `json:"lasting,omitempty"`
 	Count      int        `json:"count"`      // of the partitions that would refuse publishes

@@ -34,6 +34,9 @@ func (s *Shell) restartCommand() *cobra.Command {
 		"accept that partitions without a spare replica will reject publishes, or that there is no spare voter")
 	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
 		check, err := c.CheckRestart(ctx, of.broker, allowOffline)
+		if err == nil && check.Warning != "" {
+			s.Note("%s", check.Warning)
+		}
 		if err == nil && wait && !check.Safe && !check.Lasting {
 			s.Note("waiting, because %s", check.Reason)
 			err = s.watch(ctx, c, func(c *trunkline.Client) (_ bool, err error) {

@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/cluster/slowdisk"
 )
 
 // RestartCheck says whether all partitions keep accepting publishes, and the voters their majority, if a broker stops now.
@@ -36,6 +37,9 @@ func (b *Balancer) RestartCheck(ctx context.Context, r request.RestartCheck) (an
 	check := s.restartCheck(r, lagging)
 	if check.Count > 0 && !hasRecalled {
 		check.Reason += "; a broker with a slow disk is still returning to the in-sync replicas"
+	}
+	if slowdisk.IsOtherSlow(b.cluster.ClusterState().Members, r.Broker) {
+		check.Warning = "each check brings a broker with a slow disk back into the in-sync replicas for a minute, which slows publishes"
 	}
 	return check, nil
 }

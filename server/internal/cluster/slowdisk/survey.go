@@ -76,14 +76,18 @@ func (m *Monitor) expectedStops() (all []replica.Incarnation) {
 	return all
 }
 
+// IsOtherSlow reports whether the cluster avoids the disk of a running broker other than the given one.
+func IsOtherSlow(members []broker.Member, id int32) bool {
+	return slices.ContainsFunc(members, func(b broker.Member) bool { return b.SlowDisk && b.Runs() && b.ID != id })
+}
+
 // Recall brings the brokers with slow disks back into the in-sync sets that would be too small without a broker. It
 // waits for them at most for limit, and reports whether they have returned. They stay for stoppingTime,
 // so limit must be shorter.
 func (m *Monitor) Recall(ctx context.Context, stopping int32, limit time.Duration) (returned bool) {
-	isOtherSlow := func(b broker.Member) bool { return b.SlowDisk && b.Runs() && b.ID != stopping }
 	members := m.cluster.ClusterState().Members
 	at := slices.IndexFunc(members, func(b broker.Member) bool { return b.ID == stopping && b.Registered })
-	if at < 0 || !slices.ContainsFunc(members, isOtherSlow) {
+	if at < 0 || !IsOtherSlow(members, stopping) {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
@@ -93,7 +97,7 @@ func (m *Monitor) Recall(ctx context.Context, stopping int32, limit time.Duratio
 	broker.Survey(ctx, m.peers, callStopping, args) // a broker that misses it recalls its replicas after the stop
 	for m.cluster.Replicas().NeedsSlowReplicas(stopping) {
 		state := m.cluster.ClusterState()
-		canReturn := state.Away == nil && slices.ContainsFunc(state.Members, isOtherSlow)
+		canReturn := state.Away == nil && IsOtherSlow(state.Members, stopping)
 		if !canReturn || backoff.Sleep(ctx, recallPause) != nil {
 			return false
 		}

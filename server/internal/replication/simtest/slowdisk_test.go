@@ -3,6 +3,7 @@ package simtest
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -142,8 +143,8 @@ func TestRestartCheckRecallsASlowBrokerForAWhile(t *testing.T) {
 		c.Cut(c.Leader.ID, testcluster.ZooKeeper) // so that the ISR cannot grow yet
 		var check answer.RestartCheck
 		scenario.Must(t, c.Third.Query(fmt.Sprint("CLUSTER RESTART-CHECK ", c.Follower.ID), &check))
-		if check.Safe || !strings.Contains(check.Reason, "slow disk") {
-			t.Errorf("the check counts a replica outside the ISR: %+v", check)
+		if check.Safe || !strings.Contains(check.Reason, "slow disk") || !strings.Contains(check.Warning, "slows publishes") {
+			t.Errorf("the check counts a replica outside the ISR, or does not warn: %+v", check)
 		}
 		c.Heal()
 		c.AwaitPage(c.Follower, "/restartz", 200)
@@ -151,6 +152,51 @@ func TestRestartCheckRecallsASlowBrokerForAWhile(t *testing.T) {
 		wantInSync(c, c.Third, true)
 		<-time.After(15 * time.Second)
 		wantInSync(c, c.Third, false)
+	})
+}
+
+func TestStopWarnsIfTheSlowBrokerDoesNotReturn(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := startWithDefaults(t)
+		setAside(c, c.Third)
+		thaw := c.Third.FreezeDisk()
+		publishFor(c, c.Leader, time.Second)
+		begin := time.Now()
+		code := c.Follower.Stop()
+		if took := time.Since(begin); code != 0 || took < 45*time.Second || took > time.Minute {
+			t.Errorf("exit code %d after %s", code, took)
+		}
+		scenario.Must(t, trouble.HasAll(c.Follower.Log(), "a broker with a slow disk is not in sync yet"))
+		thaw()
+		c.Follower.Start()
+		c.Publish(c.Leader)
+		c.Verify()
+	})
+}
+
+func TestBrokerStaysInSyncWhileItsDiskCannotBeProbed(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := startWithDefaults(t)
+		obstacle := filepath.Join(c.Third.Data, "disk-probe")
+		scenario.Must(t, c.Third.Files().Mkdir(obstacle))
+		c.Third.SlowDisk(slowSync)
+		publishFor(c, c.Leader, 2*asideTime)
+		wantInSync(c, c.Third, true)
+		scenario.Must(t, c.Third.Files().RemoveAll(obstacle))
+		publishFor(c, c.Leader, asideTime)
+		wantInSync(c, c.Third, false)
+	})
+}
+
+func TestReloadTurnsAvoidingOffAndOn(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := startWithDefaults(t)
+		setAside(c, c.Third)
+		for _, value := range []string{"off", "on"} {
+			sim.Reload(c.Cluster, fmt.Sprintf("cluster: {avoid_slow_disk: %s}", value))
+			publishFor(c, c.Leader, 5*time.Second)
+			wantInSync(c, c.Third, value == "off")
+		}
 	})
 }
 
@@ -176,6 +222,45 @@ func TestSlowBrokerCopiesAndReturnsDespiteSteadyRemovals(t *testing.T) {
 			t.Errorf("the slow broker lags in %+v", info.UnderReplicated)
 		}
 		c.AwaitPage(c.Follower, "/restartz", 200)
+	})
+}
+
+func TestSlowBrokerCopiesAndReturnsToABusyWorkQueue(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := startWithDefaults(t)
+		config := jetstream.StreamConfig{Name: "Q", Subjects: []string{"q"}, Replicas: 3, Retention: jetstream.WorkQueuePolicy}
+		js, stream := scenario.CreateStream(t, c.Leader, config)
+		c.WaitInSync("Q")
+		worker, err := stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "w"})
+		scenario.Must(t, err)
+		setAside(c, c.Third)
+		ctx, stop := context.WithCancel(t.Context())
+		var jobs sync.WaitGroup
+		defer jobs.Wait()
+		defer stop()
+		jobs.Go(func() {
+			for backoff.Sleep(ctx, slowSync) == nil {
+				_, _ = js.Publish(ctx, "q", nil) // only the rate of the jobs matters
+				if job, err := worker.Next(jetstream.FetchMaxWait(time.Second)); err == nil {
+					_ = job.Ack()
+				}
+			}
+		})
+		wantNoLag := func(when string) {
+			<-time.After(10 * time.Second)
+			if info := clusterInfo(t, c.Leader); len(info.UnderReplicated) > 0 {
+				t.Errorf("%s, the slow broker lags in %+v", when, info.UnderReplicated)
+			}
+		}
+		wantNoLag("without a backlog")
+		c.AwaitPage(c.Follower, "/restartz", 200)
+
+		publishFor(c, c.Leader, 70*time.Second) // the broker steps aside again
+		for range 2000 {
+			_, err := js.PublishAsync("q", nil)
+			scenario.Must(t, err)
+		}
+		wantNoLag("with a backlog")
 	})
 }
 

@@ -34,7 +34,7 @@ func TestLeadingVoterWithASlowDiskStepsAside(t *testing.T) {
 	run := shellAt(t, other)
 	run("trunkline doctor || true", true, fmt.Sprintf("…broker %d…the disk of %s needs …", slow.ID, slow.Data))
 	run("trunkline cluster info", true, fmt.Sprintf("…broker %d has a slow disk…", slow.ID))
-	run(fmt.Sprint("trunkline cluster restart-check --wait ", other.ID), true, "…may stop now…")
+	run(fmt.Sprint("trunkline cluster restart-check --wait ", other.ID, " 2>&1"), true, "…slows publishes…may stop now…")
 	other.Kill()
 	c.Publish(slow)
 	restore()
