@@ -39,11 +39,16 @@ func (c *conn) flush() {
 	c.live.replies.flush()
 }
 
-// flushLast is flush at the end of the input.
+// flushLast is flush at the end of the input. The reader sends to a lone subscriber itself, and also the answers to gets,
+// because waking a writer takes longer than that.
 func (c *conn) flushLast() {
-	c.flushAcks()
-	c.live.flushLast()
-	c.live.replies.flushLast()
+	if live.SendLone(c.live.unflushed) {
+		c.live.endBatch()
+	}
+	if s := &c.live.replies; len(s.unflushed) == 1 && s.unflushed[0] == c.box && c.box.SendOwn() {
+		s.endBatch()
+	}
+	c.flush()
 }
 
 // paceMax is the longest time that a publisher waits for slow subscribers after each read from its socket. It is enough
@@ -60,14 +65,6 @@ func (s *livePublisher) flush() {
 		r.Flush()
 	}
 	s.endBatch()
-}
-
-// flushLast is flush at the end of the input, where a lone receiver needs no wake-up.
-func (s *livePublisher) flushLast() {
-	if live.SendLone(s.unflushed) {
-		s.endBatch()
-	}
-	s.flush()
 }
 
 func (s *livePublisher) endBatch() {

@@ -57,7 +57,7 @@ type Outbox struct {
 	dead     bool     // the socket is of no use any more
 	sealed   bool     // the last message is queued: nothing more is accepted, and buf is still sent
 	idleConn net.Conn // the writer's connection while the writer waits for ready; otherwise nil
-	begun    bool     // SendNow has sent a part of the first frame in buf
+	begun    bool     // trySendLocked has sent a part of the first frame in buf
 	paused   int      // calls of Pause without Resume
 
 	live       liveBytes

@@ -80,14 +80,24 @@ func (b *Outbox) Write(nc net.Conn) error {
 // directBytesMax is the largest output that SendNow writes. With more, the publisher gains from reading on meanwhile.
 const directBytesMax = 4 << 10
 
-// SendNow implements live.DirectReceiver. It keeps the lock during the write, which is small and does not wait.
-//
-// It leaves the messages of alternating publishers to the writer, which sends them with fewer system calls.
+// SendNow implements live.DirectReceiver. It leaves the messages of alternating publishers to the writer, which sends them
+// with fewer system calls.
 func (b *Outbox) SendNow() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	isOpen := !b.dead && !b.sealed
-	if !isOpen || b.idleConn == nil || b.live.alternates || len(b.buf) > directBytesMax || len(b.receipts.queued) > 0 {
+	return !b.live.alternates && len(b.buf) <= directBytesMax && b.trySendLocked()
+}
+
+// SendOwn is SendNow for the connection's own reader, which has no more input.
+func (b *Outbox) SendOwn() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return len(b.buf) <= bufferKeep && b.trySendLocked()
+}
+
+// trySendLocked keeps the lock during the write, which is small and does not wait.
+func (b *Outbox) trySendLocked() (isEmpty bool) {
+	if b.dead || b.sealed || b.idleConn == nil || len(b.receipts.queued) > 0 {
 		return false
 	}
 	sent := b.sender(b.idleConn).TrySend(b.buf)

@@ -40,14 +40,14 @@ func received(b *Outbox, client, server net.Conn) string {
 	return string(got)
 }
 
-// When the socket is full, SendNow leaves the rest of a frame to the writer. SendLast must not discard that rest.
-func TestSendNowKeepsTheRestOfAFrame(t *testing.T) {
+// When the socket is full, SendOwn leaves the rest of a frame to the writer. SendLast must not discard that rest.
+func TestSendOwnKeepsTheRestOfAFrame(t *testing.T) {
 	client, server := socketPair(t)
-	b, frame, frames := New(Options{Limit: 1 << 20, WriteDeadline: time.Minute}), bytes.Repeat([]byte("f"), directBytesMax-3), 0
+	b, frame, frames := New(Options{Limit: 1 << 20, WriteDeadline: time.Minute}), bytes.Repeat([]byte("f"), 49_999), 0
 	for b.idleConn = server; len(b.buf) == 0; frames++ {
 		b.Send(func(dst []byte) []byte { return append(dst, frame...) })
-		if sent := b.SendNow(); sent != (len(b.buf) == 0) {
-			t.Fatalf("SendNow returns %t, and %d bytes are left", sent, len(b.buf))
+		if sent := b.SendOwn(); sent != (len(b.buf) == 0) {
+			t.Fatalf("SendOwn returns %t, and %d bytes are left", sent, len(b.buf))
 		}
 	}
 	if len(b.buf) == len(frame) { // none of it was sent, so it is dropped
