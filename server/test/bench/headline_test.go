@@ -33,7 +33,7 @@ type headline struct {
 
 var onlyDefaults = []column{withDefaults}
 
-// headlines are the loads of the README, of which there are at most twelve. They are chosen before a run, and include the
+// headlines are the loads of the README, of which there are at most twelve. They are chosen before a run, and include
 // loads in which Trunkline is slower. Never replace a load because of its result.
 var headlines = withCloudRuns([]headline{
 	{row{id: "22a", load: "nats.go: request and reply", servers: 1, isLive: true, onStreams: requestAndReply}, onlyDefaults},
@@ -42,6 +42,7 @@ var headlines = withCloudRuns([]headline{
 	{row{id: "22d", load: "nats.go: live subject, 1 subscriber", servers: 2, isLive: true, onStreams: fanOut(1)}, onlyDefaults},
 	{headlineRow("3"), columns},
 	{headlineRow("4"), columns},
+	{headlineRow("11a"), onlyDefaults},
 	{headlineRow("12a"), columns},
 	{headlineRow("13b"), columns},
 	{headlineRow("14b"), columns},
@@ -57,7 +58,31 @@ func headlineRow(id string) row {
 		load.topicPerTurn = true
 		r.onDriver = &load
 	}
+	if r.onStreams != nil {
+		r.onStreams = viaEachServer(r.onStreams)
+	}
 	return r
+}
+
+// viaEachServer divides a turn among connections to all servers. Otherwise a round could compare a client of one system's
+// leader with a client whose publishes the other system must forward.
+func viaEachServer(load func(testing.TB, streamServers, time.Duration) turn) func(testing.TB, streamServers, time.Duration) turn {
+	return func(tb testing.TB, s streamServers, length time.Duration) turn {
+		part := load(tb, s, length/time.Duration(len(s.addresses)))
+		return func(_ int, timed func(func() reading)) {
+			timed(func() (sum reading) {
+				for server := range s.addresses {
+					part(server, func(work func() reading) {
+						r := work()
+						sum.records += r.records
+						sum.valueBytes = r.valueBytes
+						sum.latencies = append(sum.latencies, r.latencies...)
+					})
+				}
+				return sum
+			})
+		}
+	}
 }
 
 // withCloudRuns adds a run on the cloud disk after each load in which both systems wait for fsync.

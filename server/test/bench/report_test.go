@@ -57,7 +57,7 @@ func (r report) readme() (string, error) {
 // disks returns a sentence for each disk that was measured.
 func (r report) disks() (text string) {
 	if r.syncMillis > 0 {
-		text += "On the machine's disk, a small write with fsync takes " + figure(r.syncMillis) + " ms.\n"
+		text += "On the machine's disk, overwriting a block with fsync takes " + figure(r.syncMillis) + " ms.\n"
 	}
 	if r.cloudSyncMillis > 0 {
 		text += "On the simulated cloud disk, it takes " + figure(r.cloudSyncMillis) + " ms.\n"

@@ -80,6 +80,7 @@ func (b build) startWith(tb testing.TB, dirs []string, configure func(i int, bro
 			configure(i, broker)
 			broker.Restart()
 			tb.Cleanup(broker.Kill)
+			tb.Cleanup(func() { wantNoSlowDisk(tb, broker) })
 			s.brokers = append(s.brokers, broker)
 		}
 	})
@@ -91,6 +92,16 @@ func (b build) startWith(tb testing.TB, dirs []string, configure func(i int, bro
 	must(tb, err)
 	tb.Cleanup(func() { _ = s.client.Close() })
 	return s
+}
+
+// wantNoSlowDisk fails if a broker was taken for slow, although all have equal disks. Its cluster would have waited for
+// fewer replicas than the peer.
+func wantNoSlowDisk(tb testing.TB, broker *harness.Server) {
+	for line := range strings.Lines(broker.Stderr()) {
+		if strings.Contains(line, "disk is much slower") {
+			tb.Error(line)
+		}
+	}
 }
 
 func awaitCluster(tb testing.TB, brokers []*harness.Server) {
