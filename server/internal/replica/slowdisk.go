@@ -85,7 +85,7 @@ func (r *Replica) isRestarting(p *progress, now time.Time) bool {
 func (r *Replica) hasBacklog() bool { return r.log.highWatermark-r.log.start >= backlogMin }
 
 // SlowAndRestarting returns the followers with a slow disk for which deletions must wait. The start of a work queue moves
-// faster than such a follower can empty its log, so it would otherwise never copy a record.
+// faster than such a follower can empty its log, so it would otherwise return only by chance.
 func (r *Replica) SlowAndRestarting(now time.Time) (brokers []int32) {
 	for broker, p := range r.leading.followers {
 		if r.survey.IsSlow(broker) && r.isRestarting(p, now) && (r.hasBacklog() || !r.isSetAside(broker, now)) {
