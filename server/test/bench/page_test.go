@@ -152,7 +152,7 @@ func TestPageOfAFullRunHasEveryRow(t *testing.T) {
 	must(t, writePage(path, "These results are made up.\n", results))
 	page, err := os.ReadFile(path)
 	must(t, err)
-	for _, text := range []string{string(page), otherBuildTables(results)} {
+	for _, text := range []string{string(generatedBy(peersTarget).Find(page)), otherBuildTables(results)} {
 		for _, r := range results {
 			if strings.Count(text, ") | "+r.id+" |") != 1 {
 				t.Errorf("row %s is not in exactly one table of speeds", r.id)
