@@ -58,7 +58,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions are under-replicated"
           description: Run trunkline cluster info. trunkline_replica_lag_records shows whether a broker catches up.
-      - alert: TrunklineSlowDisk
+      - alert: TrunklineSlowBroker
         expr: trunkline_slow_disk_lag_records >= 0
         for: 5m
         labels: {severity: warning}

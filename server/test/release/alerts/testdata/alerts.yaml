@@ -87,5 +87,5 @@ tests:
       - {series: 'trunkline_slow_disk_lag_records{job="trunkline",instance="a"}', values: 0x30 stale}
       - {series: 'trunkline_problems{job="trunkline",instance="a",kind="disk_slow"}', values: 1x30 0x10}
     promql_expr_test:
-      - {eval_time: 20m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [{labels: '{alertname="TrunklineSlowDisk"}', value: 1}]}
+      - {eval_time: 20m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [{labels: '{alertname="TrunklineSlowBroker"}', value: 1}]}
       - {eval_time: 35m, expr: count(ALERTS), exp_samples: []}
