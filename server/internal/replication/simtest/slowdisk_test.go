@@ -147,7 +147,7 @@ func TestRestartCheckRecallsASlowBrokerForAWhile(t *testing.T) {
 			t.Errorf("the check counts a replica outside the ISR, or does not warn: %+v", check)
 		}
 		c.Heal()
-		c.AwaitPage(c.Follower, "/restartz", 200)
+		c.AwaitPage(c.Follower, "/restartz", 200, "warning: ", "slows publishes")
 		<-time.After(50 * time.Second)
 		wantInSync(c, c.Third, true)
 		<-time.After(15 * time.Second)

@@ -73,6 +73,8 @@ func (s Source) restartz(w http.ResponseWriter, r *http.Request, client *service
 		http.Error(w, err.Text(), http.StatusServiceUnavailable)
 	case !check.Safe:
 		http.Error(w, check.Reason, http.StatusServiceUnavailable)
+	case check.Warning != "":
+		_, _ = fmt.Fprintf(w, "ok\nwarning: %s\n", check.Warning)
 	default:
 		_, _ = fmt.Fprintln(w, "ok")
 	}
