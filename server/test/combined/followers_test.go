@@ -148,6 +148,9 @@ func measureReads(c *call) error {
 		return errNothingToDo
 	}
 	c.settle()
+	if c.isTieredNow(c.topic) { // an earlier step has turned tiering on, and only the leader reads evicted records
+		return errNothingToDo
+	}
 	large := &shape{name: "measured", apply: func(_ *call, d *draft) { d.Value = noise(d.ID, measuredBytes) }}
 	c.perform(step{action: writers[0], topic: c.topic, user: admin, shape: large, key: c.key, pinned: true})
 	c.row = c.action.name
