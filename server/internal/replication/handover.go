@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -220,11 +221,14 @@ func (d *driver) setHanding(on bool) bool {
 func (d *driver) leads() bool { return d.part.assignment.Load().Leader == d.self }
 
 // successor returns another in-sync replica that runs and can be reached, or the zero value. If only is set, no other
-// replica counts.
+// replica counts. A replica with a slow disk is the last choice.
 func (d *driver) successor(a *assignment, only replica.Incarnation) replica.Incarnation {
-	return a.Successor(func(one replica.Incarnation) bool {
-		return one != d.self && (only == one || only == replica.Incarnation{}) && d.part.m.lives(one) && d.part.m.reaches(one.Broker)
-	})
+	m := d.part.m
+	canLead := func(one replica.Incarnation) bool {
+		return one != d.self && (only == one || only == replica.Incarnation{}) && m.lives(one) && m.reaches(one.Broker)
+	}
+	fast := a.Successor(func(one replica.Incarnation) bool { return canLead(one) && !m.opt.Survey().IsSlow(one.Broker) })
+	return cmp.Or(fast, a.Successor(canLead))
 }
 
 // hasSuccessor reports whether a handover is possible now.

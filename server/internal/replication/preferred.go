@@ -2,6 +2,7 @@ package replication
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -46,7 +47,10 @@ func (d *driver) preferredSuccessor() replica.Incarnation {
 		return replica.Incarnation{}
 	}
 	preferred, inSync := a.Entry(a.Replicas[0])
-	if !inSync || preferred == d.self || !m.lives(preferred) || m.opt.Survey().IsSlow(preferred.Broker) {
+	if !inSync || preferred == d.self || !m.lives(preferred) {
+		return replica.Incarnation{}
+	}
+	if s := m.opt.Survey(); s != nil && !slices.Contains(s.Dependable, preferred) {
 		return replica.Incarnation{}
 	}
 	return preferred
