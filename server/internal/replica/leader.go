@@ -30,7 +30,8 @@ type progress struct {
 	fetched     time.Time     // when it fetched last
 	endThen     record.Offset // the end of the leader's log at that time
 	resting     bool          // see Rest
-	restart     restart       // the zero value: its last fetch was not below the start of the log
+	restart     restart       // its last fetch below the start of the log
+	lack        lack
 }
 
 // updateInSync gives replicas that are new in the in-sync set the time to fetch, before they count as lagging. Removed
@@ -115,6 +116,7 @@ func (e Requested) apply(r *Replica, now time.Time) error {
 	}
 	if e.Offset < r.log.start {
 		p.restart.begin(e.Offset, now)
+		r.reviewLack(p, now)
 		r.emit(SendStart{To: e.By, Start: r.log.start})
 		return nil
 	}
@@ -159,7 +161,7 @@ func (r *Replica) update(p *progress, e Requested, now time.Time) {
 		p.caughtUp = p.fetched
 	}
 	p.incarnation, p.synced, p.fetched, p.endThen = e.By, e.Offset, now, end
-	p.restart = restart{}
+	r.reviewLack(p, now)
 }
 
 // advance moves the high watermark as far as possible.
@@ -181,6 +183,9 @@ func (r *Replica) advance(now time.Time) {
 	r.emit(MoveHighWatermark{to})
 	if r.role == leader {
 		r.emit(Answer{Acks: AcksAll, Next: to})
+		for _, p := range r.leading.followers {
+			r.reviewLack(p, now)
+		}
 	}
 }
 

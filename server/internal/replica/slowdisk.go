@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -62,8 +63,33 @@ func (r *Replica) isSetAside(broker int32, now time.Time) bool {
 	return remaining >= a.InSyncWithoutSlow(r.settings.MinInSync) && (spansRacks || s.sharesRack(first, broker))
 }
 
-// backlogMin is the number of records from which a log is worth copying for a follower that the leader does not need.
-const backlogMin = 1024
+// lack describes committed records that a follower has not copied, and that the leader still has. The zero value is none.
+type lack struct {
+	below     record.Offset // the high watermark at the time since
+	since     time.Time
+	isLasting bool // the previous lack had become old, and the follower has not had all records since then
+}
+
+func (l *lack) isOlder(age time.Duration, now time.Time) bool {
+	return !l.since.IsZero() && now.Sub(l.since) > age
+}
+
+// copiedBy returns the offset from which a follower needs records.
+func (r *Replica) copiedBy(p *progress) record.Offset { return max(p.synced, r.log.start) }
+
+// reviewLack follows each change of the high watermark, or of the position of a follower.
+func (r *Replica) reviewLack(p *progress, now time.Time) {
+	switch copied := r.copiedBy(p); {
+	case copied >= r.log.highWatermark:
+		p.lack = lack{}
+	case copied >= p.lack.below:
+		p.lack = lack{r.log.highWatermark, now, p.lack.isOlder(r.settings.LagMax, now)}
+	}
+}
+
+func (r *Replica) isBehind(p *progress, now time.Time) bool {
+	return p.lack.isLasting || p.lack.isOlder(r.settings.LagMax, now)
+}
 
 // restart describes a follower that empties its log, because the leader has deleted the records that it asked for.
 type restart struct {
@@ -78,35 +104,44 @@ func (s *restart) begin(from record.Offset, now time.Time) {
 	}
 }
 
-func (r *Replica) isRestarting(p *progress, now time.Time) bool {
-	return now.Sub(p.restart.since) <= r.settings.LagMax
-}
+// keepMax limits how long a leader keeps records only for a slow follower.
+const keepMax = 30 * time.Second
 
-func (r *Replica) hasBacklog() bool { return r.log.highWatermark-r.log.start >= backlogMin }
+// NoSlowFollower is the result of CopiedBySlow if no records have to be kept.
+const NoSlowFollower record.Offset = math.MaxInt64
 
-// SlowAndRestarting returns the followers with a slow disk for which deletions must wait. The start of a work queue moves
-// faster than such a follower can empty its log, so it would otherwise return only by chance.
-func (r *Replica) SlowAndRestarting(now time.Time) (brokers []int32) {
+// CopiedBySlow returns the offset from which a leader should keep its records for the followers with a slow disk. The start of
+// a busy log moves faster than such a follower can empty its own, so it would otherwise return only by chance. isUrgent means
+// that one of them is needed in the in-sync set, or is behind.
+func (r *Replica) CopiedBySlow(now time.Time) (below record.Offset, isUrgent bool) {
+	below = NoSlowFollower
 	for broker, p := range r.leading.followers {
-		if r.survey.IsSlow(broker) && r.isRestarting(p, now) && (r.hasBacklog() || !r.isSetAside(broker, now)) {
-			brokers = append(brokers, broker)
+		isStuck := p.lack.isOlder(keepMax, now) && now.Sub(p.restart.since) > keepMax
+		if !r.hasSlowFollower(broker) || isStuck {
+			continue
+		}
+		below = min(below, r.copiedBy(p))
+		if r.isLeftOut(broker) && (!r.isSetAside(broker, now) || r.isBehind(p, now)) {
+			isUrgent = true
 		}
 	}
-	return brokers
+	return below, isUrgent
+}
+
+func (r *Replica) hasSlowFollower(broker int32) bool {
+	return r.role == leader && broker != r.me.Broker && r.survey.IsSlow(broker) && slices.Contains(r.assignment.Replicas, broker)
+}
+
+// isLeftOut reports whether a broker is a slow follower outside the in-sync set.
+func (r *Replica) isLeftOut(broker int32) bool {
+	_, inSync := r.assignment.Entry(broker)
+	return !inSync && r.hasSlowFollower(broker)
 }
 
 // SlowAndBehind returns the followers of a leader that have a slow disk, are not in sync, and do not keep up either.
 func (r *Replica) SlowAndBehind(now time.Time) (brokers []int32) {
 	for _, broker := range r.assignment.Replicas {
-		_, inSync := r.assignment.Entry(broker)
-		if r.role != leader || inSync || !r.survey.IsSlow(broker) {
-			continue
-		}
-		p := r.leading.followers[broker]
-		if p != nil && r.isRestarting(p, now) && !r.hasBacklog() {
-			continue
-		}
-		if p == nil || r.lags(p, now) && p.synced < r.log.highWatermark {
+		if p := r.leading.followers[broker]; r.isLeftOut(broker) && (p == nil || r.isBehind(p, now)) {
 			brokers = append(brokers, broker)
 		}
 	}

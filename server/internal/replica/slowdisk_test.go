@@ -81,12 +81,24 @@ func TestSlowFollowerIsBehindOnlyIfItLagsAndLacksRecords(t *testing.T) {
 	want("it has not fetched", begin, 3)
 	step(t, r, begin, Requested{brokerC, Fetch{Leader: brokerA, Epoch: 5, LastEpoch: -1}})
 	want("the partition is idle", late)
-	full := Fetch{Leader: brokerA, Epoch: 5, Offset: 1, LastEpoch: 5}
-	for _, e := range []Event{Publish{Records: 1, Acks: AcksAll}, Appended{1}, Synced{1}, Requested{brokerB, full}} {
-		step(t, r, begin, e)
+	fetch := func(by Incarnation, offset record.Offset, now time.Time) {
+		step(t, r, now, Requested{by, Fetch{Leader: brokerA, Epoch: 5, Offset: offset, LastEpoch: 5}})
 	}
-	want("it lacks a new record", begin)
-	want("it lacks an old record", late, 3)
+	commit := func(next record.Offset, now time.Time) {
+		for _, e := range []Event{Lease{now.Add(time.Hour)}, Publish{Records: 1, Acks: AcksLeader}, Appended{next}, Synced{next}} {
+			step(t, r, now, e)
+		}
+		fetch(brokerB, next, now)
+	}
+	commit(1, late)
+	want("it lacks a new record", late)
+	later := late.Add(2 * lagMax)
+	want("it lacks an old record", later, 3)
+	commit(2, later)
+	fetch(brokerC, 1, later)
+	want("it has copied that record late", later, 3)
+	fetch(brokerC, 2, later)
+	want("it has all records", later)
 }
 
 func TestUnfetchedCountsWhatTheLastAnswerHasLeftOut(t *testing.T) {
@@ -120,42 +132,43 @@ func TestWalkWithSlowDisksFindsNoViolation(t *testing.T) {
 	}
 }
 
-func TestDeletionsWaitForASlowFollowerThatEmptiesItsLog(t *testing.T) {
-	const start = 10
+func TestLeaderKeepsRecordsForASlowFollower(t *testing.T) {
+	const start, end, none = 10, 20, NoSlowFollower
 	needed := &Survey{Slow: []int32{3}, Dependable: []Incarnation{brokerA}}
-	late := begin.Add(2 * lagMax)
 	for _, test := range []struct {
-		name      string
-		survey    *Survey
-		records   record.Offset // above the start
-		again     record.Offset // offset of a later fetch; 0: none
-		isAwaited bool
-		isBehind  bool
+		name     string
+		survey   *Survey
+		after    time.Duration // from the first fetch to the check
+		again    record.Offset // offset of a fetch before the check; 0: none
+		keepFrom record.Offset
+		isUrgent bool
+		isBehind bool
 	}{
-		{name: "it is needed", survey: needed, records: 1, isAwaited: true},
-		{name: "it is set aside, and lacks little", survey: slowC(), records: backlogMin - 1},
-		{name: "it is set aside, and lacks a backlog", survey: slowC(), records: backlogMin, isAwaited: true, isBehind: true},
-		{name: "its disk is not slow", records: backlogMin},
-		{name: "it makes no progress", survey: needed, records: 1, again: 1, isBehind: true},
-		{name: "the start has moved again", survey: needed, records: 1, again: 2, isAwaited: true},
-		{name: "it has reached the start", survey: needed, records: 1, again: start, isBehind: true},
+		{name: "its disk is not slow", keepFrom: none},
+		{name: "it is set aside", survey: slowC(), keepFrom: start},
+		{name: "it is needed", survey: needed, keepFrom: start, isUrgent: true},
+		{name: "it lacks old records", survey: slowC(), after: 2 * lagMax, keepFrom: start, isUrgent: true, isBehind: true},
+		{name: "it has copied some", survey: needed, after: 2 * lagMax, again: start + 1, keepFrom: start + 1, isUrgent: true, isBehind: true},
+		{name: "it has copied all", survey: needed, after: 2 * keepMax, again: end, keepFrom: end, isUrgent: true},
+		{name: "it cannot empty its log", survey: needed, after: 2 * keepMax, again: 1, keepFrom: none, isBehind: true},
+		{name: "it empties its log again", survey: needed, after: 2 * keepMax, again: 2, keepFrom: start, isUrgent: true, isBehind: true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			end := start + test.records
 			r := newLeader(t, 2, Log{Next: end, HighWatermark: end}, brokerA, brokerB)
 			fetch := func(offset record.Offset) Event {
 				return Requested{brokerC, Fetch{Leader: brokerA, Epoch: 5, Offset: offset, LastEpoch: -1}}
 			}
-			now := begin
 			for _, e := range []Event{Surveyed{test.survey}, Trimmed{Start: start}, fetch(1)} {
-				step(t, r, now, e)
+				step(t, r, begin, e)
 			}
+			now := begin.Add(test.after)
+			step(t, r, now, Requested{brokerB, Fetch{Leader: brokerA, Epoch: 5, Offset: end, LastEpoch: -1}})
 			if test.again > 0 {
-				now = late
 				step(t, r, now, fetch(test.again))
 			}
-			if awaited, behind := r.SlowAndRestarting(now), r.SlowAndBehind(now); (awaited != nil) != test.isAwaited || (behind != nil) != test.isBehind {
-				t.Errorf("awaited: %v, behind: %v", awaited, behind)
+			keepFrom, isUrgent := r.CopiedBySlow(now)
+			if behind := r.SlowAndBehind(now); keepFrom != test.keepFrom || isUrgent != test.isUrgent || (behind != nil) != test.isBehind {
+				t.Errorf("keeps from %d, urgent: %t, behind: %v", keepFrom, isUrgent, behind)
 			}
 		})
 	}

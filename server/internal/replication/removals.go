@@ -95,10 +95,7 @@ func (d *driver) admitFetch(by replica.Incarnation, epoch record.Epoch) bool {
 // awaited returns the epoch of the leader, its rivals, and the followers that can become rivals only if deletions wait for them.
 func (d *driver) awaited() (epoch record.Epoch, brokers []int32, err error) {
 	epoch, brokers, err = d.rivals()
-	d.replica.Inspect(func(r *replica.Replica) {
-		now := time.Now()
-		brokers = slices.Concat(brokers, r.Joining(now), r.SlowAndRestarting(now))
-	})
+	d.replica.Inspect(func(r *replica.Replica) { brokers = append(brokers, r.Joining(time.Now())...) })
 	return epoch, brokers, err
 }
 

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
@@ -77,6 +78,12 @@ func (m *Manager) NeedsSlowReplicas(stopping int32) bool {
 		_, isAffected := a.Entry(stopping)
 		return isAffected && len(a.InSync) <= a.InSyncWithoutSlow(p.settings().MinInSync) && slices.ContainsFunc(a.Replicas, isLeftOut)
 	})
+}
+
+// CopiedBySlow implements commitlog.Driver.
+func (d *driver) CopiedBySlow() (below record.Offset, isUrgent bool) {
+	d.replica.Inspect(func(r *replica.Replica) { below, isUrgent = r.CopiedBySlow(time.Now()) })
+	return below, isUrgent
 }
 
 // keepsUpAside reports whether this broker's disk is slow, and its replica could return to the in-sync set at once.

@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 func (*memoryLog) LogStart() record.Offset                                       { return 0 }
@@ -15,6 +16,7 @@ func (otherBrokers) AwaitStart(context.Context, record.Offset) error            
 func (otherBrokers) Restart(context.Context, record.Offset, record.Offset) error { return nil }
 
 func (otherBrokers) AwaitRemovals(context.Context) error { return nil }
+func (otherBrokers) CopiedBySlow() (record.Offset, bool) { return replica.NoSlowFollower, false }
 
 // A failover can lose a record that is not committed, so no answer may depend on it.
 func TestSubjectQueriesWaitForTheHighWatermark(t *testing.T) {

@@ -54,6 +54,8 @@ type Deletions interface {
 	AwaitRemovals(ctx context.Context) error
 	// AwaitStart does the same for a start of the log.
 	AwaitStart(ctx context.Context, start record.Offset) error
+	// CopiedBySlow returns the result of replica.Replica.CopiedBySlow.
+	CopiedBySlow() (below record.Offset, isUrgent bool)
 }
 
 // soleReplica returns a leader without followers. The store has stored the log's epoch.

@@ -44,6 +44,8 @@ type inventory struct {
 	mustStore bool // the removals must be stored before the next record
 	storedEnd record.Offset
 	storedAt  time.Time
+
+	trimmedAt time.Time // used only by the loop
 }
 
 // inventorySource identifies the records of an inventory.

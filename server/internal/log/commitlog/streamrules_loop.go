@@ -10,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // The loop of streamRules starts at its first use. It builds the inventory, expires messages, stores the removals,
@@ -22,6 +23,8 @@ const (
 	// storeWait limits how long the loop holds up the writer while it waits for the followers.
 	storeWait = 250 * time.Millisecond
 	trimTime  = 30 * time.Second
+	// slowTrimEvery applies beside a follower with a slow disk, for which a trim costs as much as four appends.
+	slowTrimEvery = 10 * time.Second
 )
 
 // wake starts the loop, or its next round.
@@ -130,13 +133,28 @@ func (sr *streamRules) runRound(ctx context.Context, r *route) (time.Duration, e
 	}
 	wait = min(wait, sr.sendDue(ctx, inv))
 	first = sr.republishing.limitTrim(first)
+	first = limitTrimForSlow(r, inv, first)
 	if first > inv.log.LogStart() && sr.isCurrent(inv) {
+		inv.trimmedAt = time.Now()
 		trim, cancel := context.WithTimeout(context.Background(), trimTime) // a cancelled call would end the plugin
 		defer cancel()
 		trimErr := sr.disk.trim(trim, inv.log, first)
 		err = cmp.Or(err, trimErr)
 	}
 	return wait, err
+}
+
+// limitTrimForSlow lowers the offset of a trim, so that a follower with a slow disk can keep up. Readers already skip
+// these records.
+func limitTrimForSlow(r *route, inv *inventory, to record.Offset) record.Offset {
+	if r.driver == nil {
+		return to
+	}
+	copied, _ := r.driver.CopiedBySlow()
+	if copied != replica.NoSlowFollower && time.Since(inv.trimmedAt) < slowTrimEvery {
+		return 0
+	}
+	return min(to, copied)
 }
 
 // storeDue returns the time until the removals of an inventory are to be stored. The caller holds writeMu.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -49,6 +50,7 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 			return 0, err
 		}
 		p.Republishing().awaitBelow(ctx, to)
+		p.awaitSlowFollowers(ctx, r, to)
 		if err := p.rules.dropSchedules(ctx, to); err != nil {
 			return 0, err
 		}
@@ -80,6 +82,19 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 			"the records may return after a failover; try again")
 	}
 	return start, nil
+}
+
+// slowPause is the pause between two checks of the followers with a slow disk.
+const slowPause = 20 * time.Millisecond
+
+// awaitSlowFollowers delays a trim for a limited time, while it would keep such a follower from catching up.
+func (p *Partition) awaitSlowFollowers(ctx context.Context, r *route, to record.Offset) {
+	for end := time.Now().Add(p.cfg.PublishTimeout / 2); r.driver != nil && time.Now().Before(end); {
+		copied, isUrgent := r.driver.CopiedBySlow()
+		if copied >= to || !isUrgent || backoff.Sleep(ctx, slowPause) != nil {
+			return
+		}
+	}
 }
 
 // Expire applies retention to the leader's log, and returns its start. The followers get a new start at once.

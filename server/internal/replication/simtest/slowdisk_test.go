@@ -158,7 +158,7 @@ func TestRestartCheckRecallsASlowBrokerForAWhile(t *testing.T) {
 func TestStopWarnsIfTheSlowBrokerDoesNotReturn(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := startWithDefaults(t)
-		setAside(c, c.Third)
+		restore := setAside(c, c.Third)
 		thaw := c.Third.FreezeDisk()
 		publishFor(c, c.Leader, time.Second)
 		begin := time.Now()
@@ -168,8 +168,8 @@ func TestStopWarnsIfTheSlowBrokerDoesNotReturn(t *testing.T) {
 		}
 		scenario.Must(t, trouble.HasAll(c.Follower.Log(), "a broker with a slow disk is not in sync yet"))
 		thaw()
+		restore()
 		c.Follower.Start()
-		c.Publish(c.Leader)
 		c.Verify()
 	})
 }
@@ -225,42 +225,75 @@ func TestSlowBrokerCopiesAndReturnsDespiteSteadyRemovals(t *testing.T) {
 	})
 }
 
-func TestSlowBrokerCopiesAndReturnsToABusyWorkQueue(t *testing.T) {
+// busyStreams delete their records soon. The result of each does one write.
+var busyStreams = map[string]func(*testing.T, *testcluster.Broker) func(context.Context){
+	"work queue":              func(t *testing.T, b *testcluster.Broker) func(context.Context) { return newWorkQueue(t, b, 0) },
+	"work queue with backlog": func(t *testing.T, b *testcluster.Broker) func(context.Context) { return newWorkQueue(t, b, 500) },
+	"key-value store": func(t *testing.T, b *testcluster.Broker) func(context.Context) {
+		js, _ := scenario.CreateStream(t, b, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, Replicas: 3, MaxMsgsPerSubject: 1})
+		return func(ctx context.Context) { _, _ = js.Publish(ctx, "s", nil) } // only the rate matters
+	},
+}
+
+func newWorkQueue(t *testing.T, b *testcluster.Broker, backlog int) func(context.Context) {
+	config := jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, Replicas: 3, Retention: jetstream.WorkQueuePolicy}
+	js, stream := scenario.CreateStream(t, b, config)
+	worker, err := stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "w"})
+	scenario.Must(t, err)
+	var jobs int
+	return func(ctx context.Context) {
+		_, _ = js.Publish(ctx, "s", nil) // only the rate matters
+		if jobs++; jobs == 1 {
+			for range backlog {
+				_, _ = js.PublishAsync("s", nil)
+			}
+		}
+		if job, err := worker.Next(jetstream.FetchMaxWait(time.Second)); err == nil {
+			_ = job.Ack()
+		}
+	}
+}
+
+func TestSlowBrokerCopiesAndReturnsToABusyStream(t *testing.T) {
+	for name, create := range busyStreams {
+		for _, delay := range []time.Duration{slowSync, 400 * time.Millisecond} {
+			runCase(t, fmt.Sprint(name, "/", delay), func(t *testing.T) {
+				c := startWithDefaults(t)
+				write := create(t, c.Leader)
+				c.WaitInSync("S")
+				setAside(c, c.Third)()
+				c.Third.SlowDisk(delay)
+				ctx, stop := context.WithCancel(t.Context())
+				var writer sync.WaitGroup
+				defer writer.Wait()
+				defer stop()
+				writer.Go(func() {
+					for backoff.Sleep(ctx, 2*slowSync) == nil {
+						write(ctx)
+					}
+				})
+				<-time.After(20 * time.Second)
+				if info := clusterInfo(t, c.Leader); len(info.UnderReplicated) > 0 && delay == slowSync {
+					t.Errorf("the slow broker lags in %+v", info.UnderReplicated)
+				}
+				begin := time.Now()
+				c.AwaitPage(c.Follower, "/restartz", 200)
+				if took := time.Since(begin); took > asideTime {
+					t.Errorf("the slow broker has returned after %s", took)
+				}
+			})
+		}
+	}
+}
+
+func TestStoppingBrokerHandsOverToAFastBroker(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := startWithDefaults(t)
-		config := jetstream.StreamConfig{Name: "Q", Subjects: []string{"q"}, Replicas: 3, Retention: jetstream.WorkQueuePolicy}
-		js, stream := scenario.CreateStream(t, c.Leader, config)
-		c.WaitInSync("Q")
-		worker, err := stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "w"})
-		scenario.Must(t, err)
-		setAside(c, c.Third)
-		ctx, stop := context.WithCancel(t.Context())
-		var jobs sync.WaitGroup
-		defer jobs.Wait()
-		defer stop()
-		jobs.Go(func() {
-			for backoff.Sleep(ctx, slowSync) == nil {
-				_, _ = js.Publish(ctx, "q", nil) // only the rate of the jobs matters
-				if job, err := worker.Next(jetstream.FetchMaxWait(time.Second)); err == nil {
-					_ = job.Ack()
-				}
-			}
-		})
-		wantNoLag := func(when string) {
-			<-time.After(10 * time.Second)
-			if info := clusterInfo(t, c.Leader); len(info.UnderReplicated) > 0 {
-				t.Errorf("%s, the slow broker lags in %+v", when, info.UnderReplicated)
-			}
+		setAside(c, c.Follower) // the next in turn
+		c.Leader.Stop()
+		if p := scenario.Placements(t, c.Third, "t")[0]; p.Leader != c.Third.ID || p.Epoch != 1 {
+			t.Errorf("got %+v", p)
 		}
-		wantNoLag("without a backlog")
-		c.AwaitPage(c.Follower, "/restartz", 200)
-
-		publishFor(c, c.Leader, 70*time.Second) // the broker steps aside again
-		for range 2000 {
-			_, err := js.PublishAsync("q", nil)
-			scenario.Must(t, err)
-		}
-		wantNoLag("with a backlog")
 	})
 }
 
