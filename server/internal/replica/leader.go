@@ -31,6 +31,7 @@ type progress struct {
 	endThen     record.Offset // the end of the leader's log at that time
 	resting     bool          // see Rest
 	restart     restart       // its last fetch below the start of the log
+	needs       record.Offset // the offset that it will copy next
 	lack        lack
 }
 
@@ -115,8 +116,7 @@ func (e Requested) apply(r *Replica, now time.Time) error {
 		return ErrOutdated
 	}
 	if e.Offset < r.log.start {
-		p.restart.begin(e.Offset, now)
-		r.reviewLack(p, now)
+		r.beginRestart(p, e.Offset, now)
 		r.emit(SendStart{To: e.By, Start: r.log.start})
 		return nil
 	}
@@ -161,6 +161,7 @@ func (r *Replica) update(p *progress, e Requested, now time.Time) {
 		p.caughtUp = p.fetched
 	}
 	p.incarnation, p.synced, p.fetched, p.endThen = e.By, e.Offset, now, end
+	p.needs = e.Offset
 	r.reviewLack(p, now)
 }
 

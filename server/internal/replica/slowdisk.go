@@ -74,15 +74,12 @@ func (l *lack) isOlder(age time.Duration, now time.Time) bool {
 	return !l.since.IsZero() && now.Sub(l.since) > age
 }
 
-// copiedBy returns the offset from which a follower needs records.
-func (r *Replica) copiedBy(p *progress) record.Offset { return max(p.synced, r.log.start) }
-
 // reviewLack follows each change of the high watermark, or of the position of a follower.
 func (r *Replica) reviewLack(p *progress, now time.Time) {
-	switch copied := r.copiedBy(p); {
-	case copied >= r.log.highWatermark:
+	switch {
+	case p.needs >= r.log.highWatermark:
 		p.lack = lack{}
-	case copied >= p.lack.below:
+	case p.needs >= p.lack.below:
 		p.lack = lack{r.log.highWatermark, now, p.lack.isOlder(r.settings.LagMax, now)}
 	}
 }
@@ -97,11 +94,19 @@ type restart struct {
 	since time.Time
 }
 
-// begin ignores a repeated request, so that a follower that cannot empty its log delays deletions only once.
-func (s *restart) begin(from record.Offset, now time.Time) {
-	if s.since.IsZero() || from != s.from {
-		*s = restart{from, now}
+// beginRestart ignores a repeated request, so that a follower that cannot empty its log counts as behind, and delays
+// deletions only once.
+func (r *Replica) beginRestart(p *progress, from record.Offset, now time.Time) {
+	if p.restart.since.IsZero() || from != p.restart.from {
+		p.restart = restart{from, now}
+		p.needs = r.log.start
+		r.reviewLack(p, now)
 	}
+}
+
+// hasAsked reports whether a follower has sent a request in this epoch. p may be nil.
+func (p *progress) hasAsked() bool {
+	return p != nil && (!p.fetched.IsZero() || !p.restart.since.IsZero())
 }
 
 // keepMax limits how long a leader keeps records only for a slow follower.
@@ -117,10 +122,10 @@ func (r *Replica) CopiedBySlow(now time.Time) (below record.Offset, isUrgent boo
 	below = NoSlowFollower
 	for broker, p := range r.leading.followers {
 		isStuck := p.lack.isOlder(keepMax, now) && now.Sub(p.restart.since) > keepMax
-		if !r.hasSlowFollower(broker) || isStuck {
+		if !r.hasSlowFollower(broker) || !p.hasAsked() || isStuck {
 			continue
 		}
-		below = min(below, r.copiedBy(p))
+		below = min(below, p.needs)
 		if r.isLeftOut(broker) && (!r.isSetAside(broker, now) || r.isBehind(p, now)) {
 			isUrgent = true
 		}
@@ -141,7 +146,7 @@ func (r *Replica) isLeftOut(broker int32) bool {
 // SlowAndBehind returns the followers of a leader that have a slow disk, are not in sync, and do not keep up either.
 func (r *Replica) SlowAndBehind(now time.Time) (brokers []int32) {
 	for _, broker := range r.assignment.Replicas {
-		if p := r.leading.followers[broker]; r.isLeftOut(broker) && (p == nil || r.isBehind(p, now)) {
+		if p := r.leading.followers[broker]; r.isLeftOut(broker) && (!p.hasAsked() || r.isBehind(p, now)) {
 			brokers = append(brokers, broker)
 		}
 	}

@@ -173,3 +173,23 @@ func TestLeaderKeepsRecordsForASlowFollower(t *testing.T) {
 		})
 	}
 }
+
+func TestFollowerThatCannotEmptyItsLogIsBehindAlthoughTheStartMoves(t *testing.T) {
+	r := newLeader(t, 2, Log{Next: 20, HighWatermark: 20}, brokerA, brokerB)
+	fetch := Requested{brokerC, Fetch{Leader: brokerA, Epoch: 5, Offset: 1, LastEpoch: -1}}
+	for _, e := range []Event{Surveyed{slowC()}, Trimmed{Start: 10}, fetch, Trimmed{Start: 20}, fetch} {
+		step(t, r, begin, e)
+	}
+	if r.SlowAndBehind(begin.Add(2*lagMax)) == nil {
+		t.Error("the follower counts as current")
+	}
+}
+
+func TestSlowFollowerThatHasNeverFetchedIsBehindAndKeepsNoRecords(t *testing.T) {
+	r := newLeader(t, 2, Log{Next: 20, HighWatermark: 20}, brokerA, brokerB)
+	step(t, r, begin, Surveyed{slowC()})
+	r.leading.progress(brokerC.Broker) // as after its removal from the in-sync set
+	if keepFrom, _ := r.CopiedBySlow(begin); keepFrom != NoSlowFollower || r.SlowAndBehind(begin) == nil {
+		t.Errorf("keeps from %d, behind: %v", keepFrom, r.SlowAndBehind(begin))
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"syscall"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -133,7 +134,9 @@ func (sr *streamRules) runRound(ctx context.Context, r *route) (time.Duration, e
 	}
 	wait = min(wait, sr.sendDue(ctx, inv))
 	first = sr.republishing.limitTrim(first)
-	first = limitTrimForSlow(r, inv, first)
+	if !errors.Is(err, syscall.ENOSPC) {
+		first = limitTrimForSlow(r, inv, first)
+	}
 	if first > inv.log.LogStart() && sr.isCurrent(inv) {
 		inv.trimmedAt = time.Now()
 		trim, cancel := context.WithTimeout(context.Background(), trimTime) // a cancelled call would end the plugin

@@ -84,12 +84,16 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 	return start, nil
 }
 
-// slowPause is the pause between two checks of the followers with a slow disk.
-const slowPause = 20 * time.Millisecond
+const (
+	// slowWait limits the delay of a trim. Requests about a work queue can wait for it, and NATS clients allow five seconds.
+	slowWait = 2 * time.Second
+	// slowPause is the pause between two checks of the followers with a slow disk.
+	slowPause = 20 * time.Millisecond
+)
 
 // awaitSlowFollowers delays a trim for a limited time, while it would keep such a follower from catching up.
 func (p *Partition) awaitSlowFollowers(ctx context.Context, r *route, to record.Offset) {
-	for end := time.Now().Add(p.cfg.PublishTimeout / 2); r.driver != nil && time.Now().Before(end); {
+	for end := time.Now().Add(slowWait); r.driver != nil && time.Now().Before(end); {
 		copied, isUrgent := r.driver.CopiedBySlow()
 		if copied >= to || !isUrgent || backoff.Sleep(ctx, slowPause) != nil {
 			return
