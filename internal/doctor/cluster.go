@@ -44,7 +44,11 @@ func (d *Report) addCluster(info *answer.Cluster) {
 	d.hasEarly = slices.ContainsFunc(info.Problems, func(p answer.Problem) bool { return p.Kind == "early_topics" })
 	d.hasFaults = d.addFaults(ExamineCluster(info))
 	for _, n := range info.Notes {
-		d.Note("security", n.Fix, "%s", n.What)
+		check := "security"
+		if n.Kind == "development" {
+			check = "server"
+		}
+		d.Note(check, n.Fix, "%s", n.What)
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/trunkline-mq/trunkline/internal/sys"
 )
 
 // BlockBytes is the alignment of memory, positions and sizes after BypassCache.
@@ -16,7 +18,7 @@ func BypassCache(f File) {
 	if !ok {
 		return
 	}
-	if _, err := unix.FcntlInt(uintptr(file.fd), unix.F_SETFL, unix.O_DIRECT); err != nil {
+	if sys.SetDirect(file.fd) != nil {
 		return
 	}
 	if _, err := file.ReadAt(GrowBlocks(nil, BlockBytes)[:BlockBytes], 0); err != nil { // the disk has larger sectors
@@ -24,7 +26,7 @@ func BypassCache(f File) {
 		return
 	}
 	file.direct = true
-	_ = unix.Fadvise(file.fd, 0, 0, unix.FADV_DONTNEED) // otherwise the first write of each block drops its page
+	_ = sys.DropCache(file.fd, 0) // otherwise the first write of each block drops its page
 }
 
 // GrowBlocks is slices.Grow for aligned memory whose capacity is whole blocks. b is nil or begins an earlier result.

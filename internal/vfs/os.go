@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/trunkline-mq/trunkline/internal/sys"
 )
 
 // writePiece bounds one cached pwrite. Pieces of 256 KiB write at a steady speed where single calls of 1 MiB swing widely,
@@ -107,7 +109,7 @@ func (f *osFile) WriteAt(p []byte, off int64) (int, error) {
 }
 
 func (f *osFile) Sync() error {
-	return f.do("fdatasync", func(fd int) error { return unix.Fdatasync(fd) })
+	return f.do("fdatasync", sys.SyncFile)
 }
 
 func (f *osFile) Truncate(size int64) error {
@@ -115,7 +117,7 @@ func (f *osFile) Truncate(size int64) error {
 }
 
 func (f *osFile) Preallocate(off, size int64) error {
-	return f.do("fallocate", func(fd int) error { return unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, off, size) })
+	return f.do("fallocate", func(fd int) error { return sys.Preallocate(fd, off, size) })
 }
 
 func (f *osFile) Stat() (Info, error) {
@@ -186,21 +188,12 @@ func pathError(op, path string, err error) error {
 // statBlock is the unit of st_blocks, whatever the file system's own is.
 const statBlock = 512
 
-// infoOf widens the link count, whose type differs by platform.
+// infoOf widens the device and the link count, whose types differ by platform.
 func infoOf(st *unix.Stat_t) Info {
 	return Info{
-		Size: st.Size, Blocks: st.Blocks * statBlock, Dev: st.Dev, Ino: st.Ino, Links: uint64(st.Nlink),
-		Regular: st.Mode&unix.S_IFMT == unix.S_IFREG, Dir: st.Mode&unix.S_IFMT == unix.S_IFDIR, Booted: isSinceBoot(st.Mtim),
+		Size: st.Size, Blocks: st.Blocks * statBlock, Dev: uint64(st.Dev), Ino: st.Ino, Links: uint64(st.Nlink),
+		Regular: st.Mode&unix.S_IFMT == unix.S_IFREG, Dir: st.Mode&unix.S_IFMT == unix.S_IFDIR, Booted: sys.IsSinceBoot(st.Mtim),
 	}
-}
-
-// isSinceBoot reports whether a time of day is after the machine's start. It returns false if that is unknown.
-func isSinceBoot(at unix.Timespec) bool {
-	var now, up unix.Timespec
-	if unix.ClockGettime(unix.CLOCK_REALTIME, &now) != nil || unix.ClockGettime(unix.CLOCK_BOOTTIME, &up) != nil {
-		return false
-	}
-	return at.Nano() > now.Nano()-up.Nano()
 }
 
 type osFS struct{}
@@ -240,19 +233,22 @@ func (osFS) Reopen(f File) (File, error) {
 	if fd < 0 {
 		return nil, pathError("reopen", "file without a descriptor", unix.EBADF)
 	}
-	flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFL, 0)
+	name := fmt.Sprintf("descriptor %d", fd)
+	var second int
+	err := retry(func() (err error) {
+		second, err = sys.Reopen(fd)
+		return err
+	})
 	if err != nil {
-		return nil, pathError("reopen", fmt.Sprintf("descriptor %d", fd), err)
+		return nil, pathError("reopen", name, err)
 	}
-	return openRaw(fmt.Sprintf("/proc/self/fd/%d", fd), flags&unix.O_ACCMODE|unix.O_CLOEXEC, 0)
+	return &osFile{fd: second, name: name}, nil
 }
 
 func (osFS) Mkdir(path string) error { return os.Mkdir(path, dirMode) }
 
 func (osFS) Rename(oldpath, newpath string) error {
-	err := retry(func() error {
-		return unix.Renameat2(unix.AT_FDCWD, oldpath, unix.AT_FDCWD, newpath, unix.RENAME_NOREPLACE)
-	})
+	err := retry(func() error { return sys.RenameNoReplace(oldpath, newpath) })
 	if IsUnsupported(err) {
 		err = renameWhereFree(oldpath, newpath)
 	}
@@ -301,12 +297,12 @@ func (osFS) SyncDir(path string) error {
 	if err != nil {
 		return err
 	}
-	err = retry(func() error { return unix.Fsync(f.Fd()) })
+	err = retry(func() error { return sys.SyncDir(f.Fd()) })
 	return pathError("fsync", path, errors.Join(err, f.Close()))
 }
 
 func (osFS) DropCache(f File, off int64) error {
-	err := retry(func() error { return unix.Fadvise(f.Fd(), off, 0, unix.FADV_DONTNEED) })
+	err := retry(func() error { return sys.DropCache(f.Fd(), off) })
 	return pathError("fadvise", fmt.Sprintf("descriptor %d", f.Fd()), err)
 }
 
@@ -314,7 +310,7 @@ func (osFS) DropCache(f File, off int64) error {
 const probeBytes = 512
 
 func (osFS) Probe(f File) error {
-	err := retry(func() error { return unix.Fallocate(f.Fd(), unix.FALLOC_FL_KEEP_SIZE, 0, probeBytes) })
+	err := retry(func() error { return sys.Preallocate(f.Fd(), 0, probeBytes) })
 	if IsUnsupported(err) { // NFS, ext3, FUSE: a write fails as well where the file system has given up, but changes the file
 		err = retry(func() error { _, err := unix.Pwrite(f.Fd(), []byte{0}, 0); return err })
 	}

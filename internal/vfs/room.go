@@ -1,9 +1,9 @@
 package vfs
 
 import (
-	"fmt"
-
 	"golang.org/x/sys/unix"
+
+	"github.com/trunkline-mq/trunkline/internal/sys"
 )
 
 var _ Room = osFS{}
@@ -14,10 +14,7 @@ func (osFS) Volume(path string) (Volume, error) {
 		return Volume{}, pathError("statfs", path, err)
 	}
 	block := int64(st.Bsize)
-	return Volume{
-		Size: int64(st.Blocks) * block, Free: int64(st.Bavail) * block,
-		Volatile: int64(st.Type) == unix.TMPFS_MAGIC || int64(st.Type) == unix.RAMFS_MAGIC,
-	}, nil
+	return Volume{Size: int64(st.Blocks) * block, Free: int64(st.Bavail) * block, Volatile: sys.IsInMemory(&st)}, nil
 }
 
 // InPlace reports whether bytes that are written over others of f take their blocks, as on ext4 and XFS. Then a sync of them has
@@ -28,11 +25,11 @@ func InPlace(f File) bool {
 	}
 	var st unix.Statfs_t
 	err := retry(func() error { return unix.Fstatfs(f.Fd(), &st) })
-	return err == nil && (int64(st.Type) == unix.EXT4_SUPER_MAGIC || int64(st.Type) == unix.XFS_SUPER_MAGIC)
+	return err == nil && sys.OverwritesInPlace(&st)
 }
 
 func (osFS) Allocate(f File, size int64) error {
-	err := retry(func() error { return unix.Fallocate(f.Fd(), 0, 0, size) })
+	err := retry(func() error { return sys.Allocate(f.Fd(), 0, size) })
 	return pathError("fallocate", "", err)
 }
 
@@ -42,7 +39,5 @@ func KeepTimes(f File) (reset func()) {
 	if f.Fd() < 0 || unix.Fstat(f.Fd(), &st) != nil {
 		return func() {}
 	}
-	return func() {
-		_ = unix.UtimesNano(fmt.Sprintf("/proc/self/fd/%d", f.Fd()), []unix.Timespec{st.Atim, st.Mtim})
-	}
+	return func() { _ = sys.SetTimes(f.Fd(), st.Atim, st.Mtim) }
 }

@@ -6,9 +6,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/sys"
 )
 
 // Shrinker is an FS that can prepare the removal of large files. OS is one.
@@ -38,7 +37,7 @@ func (o osFS) Shrink(ctx context.Context, dir string) {
 		}
 		defer func() { _ = f.Close() }()
 		info, err := f.Stat()
-		if err != nil || info.Size <= shrinkStep || info.Links != 1 || isOpenElsewhere(f) {
+		if err != nil || info.Size <= shrinkStep || info.Links != 1 || !sys.IsSoleUser(f.Fd()) {
 			return err
 		}
 		for size := info.Size / shrinkStep * shrinkStep; size >= 0 && err == nil; size -= shrinkStep {
@@ -51,13 +50,4 @@ func (o osFS) Shrink(ctx context.Context, dir string) {
 		}
 		return err
 	})
-}
-
-// isOpenElsewhere asks for a write lease, which the kernel grants only to the sole user of a file.
-func isOpenElsewhere(f File) bool {
-	if _, err := unix.FcntlInt(uintptr(f.Fd()), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
-		return true
-	}
-	_, err := unix.FcntlInt(uintptr(f.Fd()), unix.F_SETLEASE, unix.F_UNLCK)
-	return err != nil
 }

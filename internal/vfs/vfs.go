@@ -65,7 +65,7 @@ func (f Flag) Creates() bool { return f == Create || f == CreatePrivate }
 // FS is a file system. Paths are absolute.
 type FS interface {
 	Open(path string, flag Flag) (File, error)
-	// Reopen gives a new open file description of f's inode (through /proc/self/fd), so that errors, flags and offsets are not shared.
+	// Reopen gives a second descriptor of f's inode. On Linux, errors, flags and offsets are not shared.
 	Reopen(f File) (File, error)
 	Mkdir(path string) error
 	// Rename moves oldpath to newpath and fails with fs.ErrExist where newpath exists (RENAME_NOREPLACE). On file systems

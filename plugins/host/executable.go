@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/trunkline-mq/trunkline/internal/sys"
 )
 
 // Reasons why a third party's executable is not started.
@@ -51,8 +53,8 @@ func (e *ExecutableError) Error() string {
 // Unwrap returns the cause.
 func (e *ExecutableError) Unwrap() error { return e.Err }
 
-// Executable is an open file that was checked. The child executes the open file through /proc/self/fd. So exactly the
-// hashed content runs, even if the file is replaced after the check.
+// Executable is an open file that was checked. On Linux, the child executes the open file through /proc/self/fd. So
+// exactly the hashed content runs, even if the file is replaced after the check.
 //
 // For a script, the interpreter reads the script the same way. The interpreter itself is not checked, and PLUGIN INFO
 // shows that. go-plugin's SecureConfig was rejected, because it hashes a path and then executes the path.
@@ -76,7 +78,7 @@ func OpenExecutable(path string) (*Executable, error) {
 	if !filepath.IsAbs(path) {
 		return nil, &ExecutableError{path, ErrSpec, "name it by its absolute path"}
 	}
-	dir, err := unix.Open(filepath.Dir(path), unix.O_PATH|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	dir, err := unix.Open(filepath.Dir(path), sys.OpenToInspect|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, unopened(path, filepath.Dir(path), err)
 	}
@@ -119,7 +121,7 @@ func (e *Executable) inspect() error {
 		return err
 	}
 	var volume unix.Statfs_t
-	if err := unix.Fstatfs(int(e.file.Fd()), &volume); err == nil && volume.Flags&unix.ST_NOEXEC != 0 {
+	if err := unix.Fstatfs(int(e.file.Fd()), &volume); err == nil && sys.IsNoExec(&volume) {
 		return &ExecutableError{e.Path, ErrNoExecutable, "its file system is mounted noexec; mount it otherwise, or put the file elsewhere"}
 	}
 	hash := sha256.New()

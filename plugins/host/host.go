@@ -4,8 +4,8 @@
 // Call New, then Start once, then Run until the context ends. OnUp receives the connection and returns nil when the
 // plugin is usable. OnDown is called when the plugin can no longer be used.
 //
-// The package needs Linux (Pdeathsig, process groups, waitid). It is independent of the plugin's contract and sets
-// deadlines only for its own calls. It restarts a plugin forever, with growing pauses, unless Options.BreakerCrashes is
+// The package needs Linux or macOS. It is independent of the plugin's contract and sets deadlines only for its own
+// calls. It restarts a plugin forever, with growing pauses, unless Options.BreakerCrashes is
 // set. An executable without a supported protocol version is not restarted until its file changes.
 package host
 

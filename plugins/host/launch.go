@@ -27,16 +27,14 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/trunkline-mq/trunkline/internal/patience"
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/plugins/internal/handshake"
 )
 
 // envPassed lists the environment variables that a plugin inherits. None may contain a secret.
 var envPassed = []string{"PATH", "TZ", "LANG", "LC_ALL", "TMPDIR", "GOTRACEBACK", "GOMAXPROCS", "GOMEMLIMIT", "GOCOVERDIR", "GORACE"}
 
-const (
-	socketPathBytesMax = 107                 // size of a path in sockaddr_un
-	socketNameBytes    = len("/plugin") + 10 // longest name from os.CreateTemp
-)
+const socketNameBytes = len("/plugin") + 10 // longest name from os.CreateTemp
 
 // startNotices is how often the wait for a plugin is logged within Options.StartTimeout.
 const startNotices = 20
@@ -294,7 +292,7 @@ func (s *Supervisor) command(exe *Executable, files []*os.File) (*exec.Cmd, erro
 	if exe != nil {
 		// Run the file whose hash was checked, by its descriptor number in the child. The descriptor stays open, because
 		// the interpreter of a script opens the script through this path.
-		cmd.Path = fmt.Sprintf("/proc/self/fd/%d", 2+len(files))
+		cmd.Path = sys.InheritedExecutable(exe.Path, 2+len(files))
 	}
 	cmd.Env = []string{}
 	for _, key := range envPassed {
@@ -347,9 +345,9 @@ func (s *Supervisor) prepareRunDir() (string, error) {
 	if !filepath.IsAbs(dir) {
 		return "", fmt.Errorf("%w: run directory %q is not an absolute path", ErrSpec, s.spec.RunDir)
 	}
-	if len(dir)+socketNameBytes > socketPathBytesMax {
+	if len(dir)+socketNameBytes > sys.SocketPathBytesMax {
 		return "", fmt.Errorf("%w: run directory %q is too long for a socket's path; choose one at most %d bytes shorter",
-			ErrSpec, s.spec.RunDir, len(dir)+socketNameBytes-socketPathBytesMax)
+			ErrSpec, s.spec.RunDir, len(dir)+socketNameBytes-sys.SocketPathBytesMax)
 	}
 	if err := removeSockets(dir); err != nil {
 		return "", fmt.Errorf("%w: sweep run directory: %w", ErrSpec, err)

@@ -12,11 +12,11 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-plugin/runner"
-	"golang.org/x/sys/unix"
+
+	"github.com/trunkline-mq/trunkline/internal/sys"
 )
 
 const (
@@ -40,6 +40,7 @@ type process struct {
 	// protocol versions that the host supports, for error messages
 	versions []string
 
+	group   *sys.Group
 	stdout  *headReader
 	stderr  *os.File
 	exited  chan struct{} // closed when the process has ended
@@ -74,11 +75,7 @@ func (p *process) Start(context.Context) error {
 		return errors.Join(err, outR.Close(), outW.Close())
 	}
 	p.cmd.Stdout, p.cmd.Stderr = outW, errW
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{
-		Pdeathsig: syscall.SIGKILL,
-		Setpgid:   true, // its children can be killed with it, and a terminal's Ctrl-C reaches only the host
-	}
-	p.starter.do(func() { err = p.cmd.Start() })
+	p.starter.do(func() { p.group, err = sys.StartGroup(p.cmd) })
 	_ = outW.Close() // the child has its own copies
 	_ = errW.Close()
 	if err != nil {
@@ -103,16 +100,9 @@ func (p *process) Start(context.Context) error {
 
 // reap waits for the process, kills the rest of its process group, and then releases the pid.
 func (p *process) reap() {
-	for {
-		err := unix.Waitid(unix.P_PID, p.cmd.Process.Pid, nil, unix.WEXITED|unix.WNOWAIT, nil)
-		if !errors.Is(err, unix.EINTR) {
-			break
-		}
-	}
+	p.group.AwaitExit()
 	p.mu.Lock()
-	// Until the process is reaped, its group's number is not used again. So the signal cannot reach other processes.
-	_ = unix.Kill(-p.cmd.Process.Pid, unix.SIGKILL)
-	err := p.cmd.Wait()
+	err := p.group.Reap()
 	p.reaped = true
 	p.status = "exit status 0"
 	if err != nil {
@@ -134,8 +124,7 @@ func (p *process) kill() {
 		p.condemned = true
 		return
 	}
-	_ = p.cmd.Process.Kill()
-	_ = unix.Kill(-p.cmd.Process.Pid, unix.SIGKILL)
+	p.group.Kill()
 }
 
 // join waits until the process is reaped and its pipes are closed. If the process was never started, it returns at

@@ -12,12 +12,13 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/trunkline-mq/trunkline/internal/sys"
 )
 
 const (
-	// runDirBytesMax leaves room for a plugin's directory and its socket. The path of a unix socket has at most 107
-	// bytes.
-	runDirBytesMax = 50
+	// runDirBytesMax leaves room for a plugin's directory and its socket.
+	runDirBytesMax = sys.SocketPathBytesMax - 57
 	// runDirRoom is enough for the directories and sockets of all plugins.
 	runDirRoom = 1 << 20
 )
@@ -61,7 +62,7 @@ func MakeRunDir(data string) (string, error) {
 func hasRoom(dir string) bool {
 	var st unix.Statfs_t
 	err := unix.Statfs(dir, &st)
-	return err == nil && int64(st.Bavail)*st.Bsize >= runDirRoom
+	return err == nil && int64(st.Bavail)*int64(st.Bsize) >= runDirRoom
 }
 
 // RemoveRunDir removes the plugins' sockets below dir, and dir itself if it is then empty.

@@ -16,11 +16,11 @@ type parentWatch struct {
 	wg    sync.WaitGroup
 }
 
-// watchParent calls gone, once, when the parent ends. open is unix.PidfdOpen. If that fails, as it does before Linux
-// 5.10 and in some sandboxes, only Pdeathsig remains.
-func watchParent(open func(pid, flags int) (int, error), gone func()) (*parentWatch, error) {
+// watchParent calls gone, once, when the parent ends. open is sys.OpenProcess. If that fails, as it does before Linux
+// 5.10, in some sandboxes and on macOS, the host must end the plugin.
+func watchParent(open func(pid int) (int, error), gone func()) (*parentWatch, error) {
 	ppid := os.Getppid()
-	fd, err := open(ppid, unix.PIDFD_NONBLOCK)
+	fd, err := open(ppid)
 	if err != nil && !errors.Is(err, unix.ESRCH) {
 		return &parentWatch{}, nil
 	}

@@ -6,7 +6,7 @@ import (
 )
 
 func TestPluginRunsOnAKernelWithoutPidfd(t *testing.T) {
-	w, err := watchParent(func(int, int) (int, error) { return -1, syscall.EINVAL }, func() { t.Error("the host counts as gone") })
+	w, err := watchParent(func(int) (int, error) { return -1, syscall.EINVAL }, func() { t.Error("the host counts as gone") })
 	if err != nil {
 		t.Fatal(err)
 	}

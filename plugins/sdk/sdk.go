@@ -24,10 +24,10 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/go-plugin"
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	grpcmetadata "google.golang.org/grpc/metadata"
 
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/internal/handshake"
@@ -84,7 +84,7 @@ func Serve(p Plugin) {
 		os.Exit(1)
 	}
 	signal.Ignore(os.Interrupt) // a terminal's Ctrl-C is for the host, which then asks us to end
-	parent, err := watchParent(unix.PidfdOpen, func() { os.Exit(1) })
+	parent, err := watchParent(sys.OpenProcess, func() { os.Exit(1) })
 	if err != nil {
 		Fatal(err)
 	}

@@ -203,8 +203,8 @@ type tools struct{ server, java, etcd string }
 
 // find looks for the programs, and says how to install what is missing.
 func (s *Shell) find(o *upOptions, p *plan) (t tools, err error) {
-	if runtime.GOOS != "linux" {
-		return t, errors.New("cluster up works on Linux only, as trunkline-server does")
+	if runtime.GOOS != "linux" && runtime.GOOS != "darwin" {
+		return t, errors.New("cluster up works on Linux and macOS only, as trunkline-server does")
 	}
 	if t.server = o.server; t.server == "" {
 		if t.server, err = s.FindServer(); err != nil {

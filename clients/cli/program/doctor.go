@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -331,6 +332,8 @@ func (d *checkup) holder(path string, hasJournal bool) {
 	}
 	limit, err := openFiles(pid)
 	switch {
+	case runtime.GOOS != "linux": // only Linux shows the limits of another process
+		d.OK("process", "pid %d has %s", pid, path)
 	case err != nil:
 		d.Warn("process", "run doctor as the server's user or as root", "pid %d has %s; its limits cannot be read: %v", pid, path, err)
 	case limit < filesLow:

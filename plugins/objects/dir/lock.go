@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/sys"
 )
 
 const (
@@ -42,7 +43,7 @@ func (s *Store) tryLock(name string) (unlock func(), _ error) {
 	unlock = func() { _ = file.Close() } // nothing was written
 	hash := fnv.New64a()
 	_, _ = hash.Write([]byte(name)) // cannot fail
-	err = unix.FcntlFlock(file.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK, Start: int64(hash.Sum64() >> 2), Len: 1})
+	err = sys.TryLockByte(int(file.Fd()), int64(hash.Sum64()>>2))
 	if err == nil {
 		return unlock, nil
 	}

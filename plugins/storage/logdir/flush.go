@@ -5,8 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 )
@@ -108,7 +107,7 @@ func (j *sharedJournal) gatherLocked() {
 		size = j.flush.size
 		j.mu.Unlock()
 		runtime.Gosched()
-		_, _, _ = unix.RawSyscall(unix.SYS_SCHED_YIELD, 0, 0, 0)
+		sys.YieldThread()
 		j.mu.Lock()
 	}
 }

@@ -5,8 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -165,7 +164,7 @@ func (l *Log) syncIfDue(now time.Time, start func(sync func())) {
 // writeback asks the kernel to start writing to disk. Errors are ignored, because the next sync reports them.
 func writeback(f vfs.File, s byteRange) {
 	if f.Fd() >= 0 {
-		_ = unix.SyncFileRange(f.Fd(), s.start, s.bytes, unix.SYNC_FILE_RANGE_WRITE)
+		sys.StartWriteback(f.Fd(), s.start, s.bytes)
 	}
 }
 

@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -114,11 +112,7 @@ func pathOf(f interface{ Fd() int }) string {
 	if simulated, ok := f.(interface{ Path() string }); ok {
 		return simulated.Path()
 	}
-	path, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(f.Fd()))
-	if !filepath.IsAbs(path) || strings.HasSuffix(path, " (deleted)") {
-		return ""
-	}
-	return path
+	return sys.PathOf(f.Fd())
 }
 
 // expectedFile is a segment, and what its file must be.

@@ -5,20 +5,15 @@ import (
 	"fmt"
 	"io"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// memfdNameMax is the longest name that memfd_create takes. Names need not be unique.
-const memfdNameMax = 249
-
 // newFile creates an empty file in memory. It is not sealed, because the core writes the active one, and may continue
 // to write one that the store has rolled if the answer was lost.
 func newFile(name string) (vfs.File, error) {
-	shown := "trunkline " + name // in /proc/<pid>/fd
-	fd, err := unix.MemfdCreate(shown[:min(len(shown), memfdNameMax)], unix.MFD_CLOEXEC)
+	fd, err := sys.MemoryFile("trunkline " + name)
 	if err != nil {
 		return nil, fmt.Errorf("memfd: %w", err)
 	}

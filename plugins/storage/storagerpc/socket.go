@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 )
 
@@ -64,7 +65,7 @@ type arrival struct {
 // SocketPair makes the two ends. The core keeps the first; the second is given to the child as descriptor 3
 // and closed by the caller once the child runs. The core's end is drained from now on until Close.
 func SocketPair() (core *Socket, child *os.File, err error) {
-	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	fds, err := sys.SocketPair(sys.MessageSocket)
 	if err != nil {
 		return nil, nil, fmt.Errorf("socket pair for descriptors: %w", os.NewSyscallError("socketpair", err))
 	}
@@ -84,7 +85,7 @@ func SocketFromFd(fd int) (*Socket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("descriptor %d is not the lend socket: %w", fd, os.NewSyscallError("getsockopt", err))
 	}
-	if kind != unix.SOCK_SEQPACKET {
+	if kind != sys.MessageSocket {
 		return nil, fmt.Errorf("descriptor %d is not the lend socket: type %d", fd, kind)
 	}
 	s, err := newSocket(fd)

@@ -23,6 +23,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/storeframe"
 )
@@ -39,7 +40,7 @@ var (
 
 // pair creates the two ends of a channel: one to lend and one to serve.
 func pair() (lent *os.File, served net.Conn, err error) {
-	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	fds, err := sys.SocketPair(unix.SOCK_STREAM)
 	if err != nil {
 		return nil, nil, fmt.Errorf("socket pair for a channel: %w", os.NewSyscallError("socketpair", err))
 	}

@@ -8,6 +8,8 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/trunkline-mq/trunkline/internal/sys"
 )
 
 const (
@@ -124,27 +126,17 @@ func (w *window) close() {
 
 // newWindow creates memory with a fixed size, so that both processes can safely map all of it.
 func newWindow() (*os.File, error) {
-	fd, err := unix.MemfdCreate("trunkline window", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
+	fd, err := sys.SealedFile("trunkline window", windowBytes)
 	if err != nil {
-		return nil, fmt.Errorf("window: %w", os.NewSyscallError("memfd_create", err))
+		return nil, fmt.Errorf("window: %w", err)
 	}
-	f := os.NewFile(uintptr(fd), "window of a channel")
-	err = f.Truncate(windowBytes)
-	if err == nil {
-		_, err = unix.FcntlInt(f.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_SHRINK|unix.F_SEAL_GROW|unix.F_SEAL_SEAL)
-	}
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("window: %w", err), f.Close())
-	}
-	return f, nil
+	return os.NewFile(uintptr(fd), "window of a channel"), nil
 }
 
 // mapWindow maps memory of the right size that cannot shrink. It returns errWindow for any other descriptor.
 func mapWindow(fd int) ([]byte, error) {
-	const fixed = unix.F_SEAL_SHRINK | unix.F_SEAL_GROW
-	seals, err := unix.FcntlInt(uintptr(fd), unix.F_GET_SEALS, 0)
-	if err != nil || seals&fixed != fixed {
-		return nil, fmt.Errorf("%w: its seals are %#x", errWindow, seals)
+	if !sys.IsSealed(fd) {
+		return nil, fmt.Errorf("%w: its size is not sealed", errWindow)
 	}
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil || st.Size != windowBytes {

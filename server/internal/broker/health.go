@@ -167,6 +167,7 @@ func (f *findings) addReported(r *Reported) {
 func (hc *HealthCheck) Own() Health {
 	f := &findings{broker: int32(hc.data.BrokerID)}
 	hc.examineDisk(f)
+	hc.noteDevelopment(f)
 	if r := hc.reported.Load(); r != nil {
 		f.addReported(r)
 		hc.examineMemory(f, r.Memory)

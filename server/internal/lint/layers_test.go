@@ -141,7 +141,8 @@ var layers = map[string][]string{
 	"internal/tombstone":        {"protocol"},
 	"internal/typo":             {},
 	"internal/switchover":       {},
-	"internal/vfs":              {"internal/backoff"},
+	"internal/sys":              {},
+	"internal/vfs":              {"internal/backoff", "internal/sys"},
 	"internal/vfs/crashfs":      {"internal/vfs"},
 	"internal/vfs/faultfs":      {"internal/vfs"},
 

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux || darwin
 
 // Package program is the server's program: its command line, its signals, and the main functions of the shipped plugins.
 package program
@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/mattn/go-isatty"
 
 	"github.com/trunkline-mq/trunkline/internal/buildinfo"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -165,11 +165,7 @@ func utc(groups []string, a slog.Attr) slog.Attr {
 
 func isTerminal(w io.Writer) bool {
 	f, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
-	return err == nil
+	return ok && isatty.IsTerminal(f.Fd())
 }
 
 func printWarnings(warnings []string, stderr io.Writer) {

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux || darwin
 
 package program
 
@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/plugins/auth/oidc"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd"
@@ -172,7 +173,7 @@ func compose(p *sdk.Plugin, cfg pluginConfig) (err error) {
 	case "metadata/quorum":
 		cfg.Quorum.Logger = sdk.Logger()
 		cfg.Quorum.SocketDir = sdk.SocketDir()
-		cfg.Quorum.Command = []string{"/proc/self/exe", "plugin", kindVoter, quorum.Name}
+		cfg.Quorum.Command = []string{sys.Executable(), "plugin", kindVoter, quorum.Name}
 		p.Metadata, err = quorum.Open(cfg.Quorum)
 	case "objects/dir":
 		p.Objects, err = dir.New(cfg.Data)

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux || darwin
 
 package program
 
@@ -18,17 +18,17 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/secretfile"
-	"github.com/trunkline-mq/trunkline/plugins/auth"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
-	"github.com/trunkline-mq/trunkline/server/internal/quorum"
-
 	"github.com/spf13/pflag"
 
+	"github.com/trunkline-mq/trunkline/internal/secretfile"
+	"github.com/trunkline-mq/trunkline/internal/sys"
+	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/sdk"
 	"github.com/trunkline-mq/trunkline/plugins/sdk/plugintest"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
+	"github.com/trunkline-mq/trunkline/server/internal/quorum"
 )
 
 const pluginUsage = `usage:
@@ -151,7 +151,7 @@ func testPlugin(args []string, stdout, stderr io.Writer) int {
 	}
 	o := plugintest.Options{Kind: f.kind, Name: f.name, Match: f.match}
 	if isShipped(f.kind, f.file) {
-		o.Name, o.Command = f.file, []string{"/proc/self/exe", "plugin", f.kind, f.file}
+		o.Name, o.Command = f.file, []string{sys.Executable(), "plugin", f.kind, f.file}
 	} else {
 		kind, name := namedBy(f.file)
 		o.File, o.Kind, o.Name = f.file, cmp.Or(o.Kind, kind), cmp.Or(o.Name, name)

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux || darwin
 
 package program
 
@@ -14,7 +14,9 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/plugins/host"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 	"github.com/trunkline-mq/trunkline/server/internal/program/server"
 )
@@ -34,6 +36,9 @@ func prepare(cfg *config.Config, stderr io.Writer) error {
 	}
 	cfg.Warnings = append(cfg.Warnings, server.AdminWarnings(cfg.Auth)...)
 	cfg.Warnings = append(cfg.Warnings, heapWarnings(cfg.Limits.Memory)...)
+	if sys.Portable {
+		cfg.Warnings = append(cfg.Warnings, broker.PortableWarning)
+	}
 	if secrets.Changing {
 		key := "cluster.old_secret_file"
 		if cfg.Cluster.OldSecret != "" {

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux || darwin
 
 package program
 
@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -63,7 +64,7 @@ func (p *program) serve() error {
 		Config: p.cfg, Listeners: ports, Dialer: new(net.Dialer), FS: vfs.OS(), Metadata: metadataOptions(p.cfg), Version: version, Logger: p.log,
 		Objects: objectsOptions(p.cfg.Tier, os.Environ()), Auth: oidcOptions(p.cfg.Auth.OIDC, os.Environ()),
 		Launcher: func(data *datadir.Dir) (launch.Launcher, error) {
-			return launch.NewProcesses(data, "/proc/self/exe", p.log)
+			return launch.NewProcesses(data, sys.Executable(), p.log)
 		},
 	})
 	interrupted, err = p.untilSignal(s.Start)

@@ -1,4 +1,4 @@
-//go:build !linux
+//go:build !linux && !darwin
 
 package program
 
@@ -10,7 +10,7 @@ import (
 
 // Main says that the server does not run on this system, and ends the process.
 func Main(string) {
-	fmt.Fprintf(os.Stderr, "trunkline-server: the server needs Linux, and this program was built for %s; "+
+	fmt.Fprintf(os.Stderr, "trunkline-server: the server needs Linux or macOS, and this program was built for %s; "+
 		"run it on Linux, in a virtual machine or in a container. The client, trunkline, runs here.\n", runtime.GOOS)
 	os.Exit(1)
 }

@@ -3,7 +3,7 @@ package quorum
 import (
 	"errors"
 
-	"golang.org/x/sys/unix"
+	"github.com/trunkline-mq/trunkline/internal/sys"
 )
 
 // A copy of a member's files may lack changes that the member has confirmed since. Together with a lagging member, the copy
@@ -14,14 +14,7 @@ var errCopied = errors.New("its data directory is a copy that may be outdated, s
 
 // birthTime returns when a directory was created, in Unix nanoseconds, or 0 if that is unknown. Unlike an inode number, this
 // time is neither reused nor changed by a new mount.
-func birthTime(dir string) int64 {
-	var stat unix.Statx_t
-	err := unix.Statx(unix.AT_FDCWD, dir, 0, unix.STATX_BTIME, &stat)
-	if err != nil || stat.Mask&unix.STATX_BTIME == 0 {
-		return 0
-	}
-	return stat.Btime.Sec*1e9 + int64(stat.Btime.Nsec)
-}
+func birthTime(dir string) int64 { return sys.BirthTime(dir) }
 
 // needsCopies reports whether all voters are connected, and those with their original files are no majority.
 func (v view) needsCopies() bool {

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/patience"
+	"github.com/trunkline-mq/trunkline/internal/sys"
 )
 
 // MemberConfig is what the process of a member reads from its standard input, as JSON.
@@ -75,7 +76,7 @@ func startMember(o Options, changed signal, config MemberConfig, fastest time.Du
 	m.cmd = exec.CommandContext(m.life, o.Command[0], o.Command[1:]...)
 	m.cmd.Dir = o.SocketDir
 	m.cmd.Stdin = bytes.NewReader(input)
-	m.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	m.cmd.SysProcAttr = sys.EndWithThread()
 	launched := make(chan error)
 	m.tasks.Go(func() {
 		defer changed.raise()

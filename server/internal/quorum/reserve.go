@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/trunkline-mq/trunkline/internal/sys"
 )
 
 // Replicas fill all disks at the same time, and deleting a topic is a change of the metadata. A voter therefore holds
@@ -41,17 +43,17 @@ func adjustReserve(dir string, starved, mayGrow bool) error {
 	if err := errors.Join(unix.Fstat(fd, &file), unix.Fstatfs(fd, &disk)); err != nil {
 		return err
 	}
-	free := int64(disk.Bavail) * disk.Bsize
+	free := int64(disk.Bavail) * int64(disk.Bsize)
 	wanted := min(reserveBytes, (free+file.Size)/4)
 	switch {
 	case starved:
 		return f.Truncate(0)
-	case free < sliceBytes && unix.Fallocate(fd, 0, file.Size, sliceBytes) == nil: // root may use more than is reported
+	case free < sliceBytes && sys.Allocate(fd, file.Size, sliceBytes) == nil: // root may use more than is reported
 		return f.Truncate(file.Size)
 	case free < sliceBytes:
 		return f.Truncate(max(file.Size-sliceBytes, 0))
-	case mayGrow && wanted >= file.Size+sliceBytes:
-		return unix.Fallocate(fd, 0, 0, wanted)
+	case mayGrow && !sys.Portable && wanted >= file.Size+sliceBytes:
+		return sys.Allocate(fd, 0, wanted)
 	}
 	return nil
 }

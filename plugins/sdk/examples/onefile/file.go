@@ -241,11 +241,7 @@ func (l *file) trim(start record.Offset) error {
 	if from == 0 {
 		return nil
 	}
-	err := unix.Fallocate(int(l.f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 0, from)
-	if errors.Is(err, unix.EOPNOTSUPP) {
-		return nil // the space stays in use
-	}
-	return err
+	return punchHole(l.f, from)
 }
 
 // read returns whole batches from the one that contains an offset: at least one, and otherwise as many as fit.

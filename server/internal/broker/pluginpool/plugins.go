@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
@@ -194,7 +195,7 @@ func (p *Pool) newSupervisor(kind, name string, s launch.Spec) launch.Supervisor
 
 // hashOwn returns the hash of the running executable, or "" if it cannot be read.
 func hashOwn() string {
-	f, err := os.Open("/proc/self/exe")
+	f, err := os.Open(sys.Executable())
 	if err != nil {
 		return ""
 	}

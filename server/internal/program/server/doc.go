@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux || darwin
 
 // Package server connects the layers of the core to one broker. It takes from its caller all that leads outside: ports,
 // dialer, file system and plugins. Signals and flags belong to package program, so one process can run several servers.

@@ -1,0 +1,18 @@
+//go:build darwin
+
+package sys
+
+import (
+	"errors"
+
+	"golang.org/x/sys/unix"
+)
+
+// fullSync also flushes the drive's cache, which fsync does not do on macOS. Network file systems have only fsync.
+func fullSync(fd int) error {
+	_, err := unix.FcntlInt(uintptr(fd), unix.F_FULLFSYNC, 0)
+	if errors.Is(err, unix.ENOTSUP) {
+		return unix.Fsync(fd)
+	}
+	return err
+}
