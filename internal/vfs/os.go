@@ -28,6 +28,13 @@ const (
 // poller and a descriptor can be lent without a change of its flags.
 func OS() FS { return osFS{} }
 
+// Ephemeral returns the machine's file system without syncs and preallocation. Its files outlast the process, but a crash of the
+// machine can lose or damage them.
+func Ephemeral() FS { return osFS{unsynced: true} }
+
+// IsEphemeral reports whether f is the result of Ephemeral.
+func IsEphemeral(f FS) bool { return f == Ephemeral() }
+
 // FromFd adopts an open descriptor of a regular file: Close closes it. The name is used in errors only. Nothing
 // closes the descriptor behind the caller's back: there is no finalizer.
 func FromFd(fd int, name string) File { return &osFile{fd: fd, name: name} }
@@ -38,10 +45,11 @@ const closedBit = int64(1) << 62
 // osFile is a raw descriptor that is closed when Close was called and the last call in progress is done, so that
 // a call never meets a descriptor number that was given to another file meanwhile.
 type osFile struct {
-	fd     int
-	name   string
-	direct bool // see BypassCache
-	state  atomic.Int64
+	fd       int
+	name     string
+	direct   bool // see BypassCache
+	unsynced bool // see Ephemeral
+	state    atomic.Int64
 }
 
 func (f *osFile) enter(op string) error {
@@ -109,6 +117,9 @@ func (f *osFile) WriteAt(p []byte, off int64) (int, error) {
 }
 
 func (f *osFile) Sync() error {
+	if f.unsynced {
+		return nil
+	}
 	return f.do("fdatasync", sys.SyncFile)
 }
 
@@ -117,6 +128,9 @@ func (f *osFile) Truncate(size int64) error {
 }
 
 func (f *osFile) Preallocate(off, size int64) error {
+	if f.unsynced {
+		return nil
+	}
 	return f.do("fallocate", func(fd int) error { return sys.Preallocate(fd, off, size) })
 }
 
@@ -196,9 +210,9 @@ func infoOf(st *unix.Stat_t) Info {
 	}
 }
 
-type osFS struct{}
+type osFS struct{ unsynced bool }
 
-func (osFS) Open(path string, flag Flag) (File, error) {
+func (o osFS) Open(path string, flag Flag) (File, error) {
 	mode := unix.O_CLOEXEC
 	switch flag {
 	case Read:
@@ -211,12 +225,12 @@ func (osFS) Open(path string, flag Flag) (File, error) {
 		return nil, pathError("open", path, unix.EINVAL)
 	}
 	if flag == CreatePrivate {
-		return openRaw(path, mode, privateMode)
+		return o.openRaw(path, mode, privateMode)
 	}
-	return openRaw(path, mode, fileMode)
+	return o.openRaw(path, mode, fileMode)
 }
 
-func openRaw(path string, mode int, permissions uint32) (File, error) {
+func (o osFS) openRaw(path string, mode int, permissions uint32) (File, error) {
 	var fd int
 	err := retry(func() (err error) {
 		fd, err = unix.Open(path, mode, permissions)
@@ -225,10 +239,10 @@ func openRaw(path string, mode int, permissions uint32) (File, error) {
 	if err != nil {
 		return nil, pathError("open", path, err)
 	}
-	return &osFile{fd: fd, name: path}, nil
+	return &osFile{fd: fd, name: path, unsynced: o.unsynced}, nil
 }
 
-func (osFS) Reopen(f File) (File, error) {
+func (o osFS) Reopen(f File) (File, error) {
 	fd := f.Fd()
 	if fd < 0 {
 		return nil, pathError("reopen", "file without a descriptor", unix.EBADF)
@@ -242,7 +256,7 @@ func (osFS) Reopen(f File) (File, error) {
 	if err != nil {
 		return nil, pathError("reopen", name, err)
 	}
-	return &osFile{fd: second, name: name}, nil
+	return &osFile{fd: second, name: name, unsynced: o.unsynced}, nil
 }
 
 func (osFS) Mkdir(path string) error { return os.Mkdir(path, dirMode) }
@@ -292,8 +306,11 @@ func (osFS) Stat(path string) (Info, error) {
 	return infoOf(&st), nil
 }
 
-func (osFS) SyncDir(path string) error {
-	f, err := openRaw(path, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+func (o osFS) SyncDir(path string) error {
+	if o.unsynced {
+		return nil
+	}
+	f, err := o.openRaw(path, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}

@@ -69,6 +69,7 @@ var (
 type Options struct {
 	Path   string       // the file, "<data>/meta/embedded.db"; made with its directories when missing
 	Logger *slog.Logger // nil: slog.Default()
+	NoSync bool         // commits are not synced, so a crash of the machine can damage the file
 }
 
 // Store is an open file. It is safe for concurrent use.
@@ -99,7 +100,7 @@ func Open(opt Options) (*Store, error) {
 		opt.Logger = slog.Default()
 	}
 	if _, err := os.Lstat(opt.Path); errors.Is(err, fs.ErrNotExist) {
-		if err := create(opt.Path); err != nil {
+		if err := create(opt); err != nil {
 			return nil, fmt.Errorf("make metadata file %s: %w", opt.Path, err)
 		}
 		opt.Logger.Info("metadata file made", "path", opt.Path)
@@ -108,7 +109,7 @@ func Open(opt Options) (*Store, error) {
 		// bbolt would take it for a new file, and every topic would be gone. Ours gets its name when it is complete.
 		return nil, fmt.Errorf("open metadata file %s: %w: it is empty; restore it from a backup", opt.Path, ErrFormat)
 	}
-	db, err := openFile(opt.Path)
+	db, err := openFile(opt.Path, opt.NoSync)
 	if err != nil {
 		return nil, fmt.Errorf("open metadata file %s: %w", opt.Path, err)
 	}
@@ -132,16 +133,17 @@ func Open(opt Options) (*Store, error) {
 }
 
 // create builds the file under another name and renames it, so that a half-made one is never found.
-func create(path string) error {
+func create(opt Options) error {
+	path := opt.Path
 	dir := filepath.Dir(path)
-	if err := makeDirs(dir); err != nil {
+	if err := opt.makeDirs(dir); err != nil {
 		return err
 	}
 	fresh := path + ".new"
 	if err := os.Remove(fresh); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	db, err := openFile(fresh)
+	db, err := openFile(fresh, opt.NoSync)
 	if err != nil {
 		return err
 	}
@@ -164,11 +166,11 @@ func create(path string) error {
 	if err := os.Rename(fresh, path); err != nil {
 		return err
 	}
-	return syncDir(dir)
+	return opt.syncDir(dir)
 }
 
 // makeDirs creates dir and its missing parents with private permissions and makes each new name durable.
-func makeDirs(dir string) error {
+func (opt Options) makeDirs(dir string) error {
 	if st, err := os.Stat(dir); err == nil {
 		if !st.IsDir() {
 			return fmt.Errorf("%s is not a directory", dir)
@@ -178,16 +180,19 @@ func makeDirs(dir string) error {
 		return err
 	}
 	parent := filepath.Dir(dir)
-	if err := makeDirs(parent); err != nil {
+	if err := opt.makeDirs(parent); err != nil {
 		return err
 	}
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return syncDir(parent)
+	return opt.syncDir(parent)
 }
 
-func syncDir(dir string) error {
+func (opt Options) syncDir(dir string) error {
+	if opt.NoSync {
+		return nil
+	}
 	d, err := os.Open(dir)
 	if err != nil {
 		return err

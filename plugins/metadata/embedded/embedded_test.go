@@ -111,9 +111,11 @@ func TestForeignFileIsAClearError(t *testing.T) {
 		{"text", func(p string) error { return os.WriteFile(p, []byte(strings.Repeat("text ", 5000)), 0o600) }, ErrFormat},
 		{"empty", func(p string) error { return os.WriteFile(p, nil, 0o600) }, ErrFormat},
 		{"cut off", func(p string) error { return os.WriteFile(p, make([]byte, 100), 0o600) }, ErrFormat},
-		{"only its header", func(p string) error { return errors.Join(create(p), os.Truncate(p, 2*int64(os.Getpagesize()))) }, ErrFormat},
+		{"only its header", func(p string) error {
+			return errors.Join(create(Options{Path: p}), os.Truncate(p, 2*int64(os.Getpagesize())))
+		}, ErrFormat},
 		{"zeros after its header", func(p string) error {
-			return errors.Join(create(p), os.Truncate(p, 2*int64(os.Getpagesize())), os.Truncate(p, 1<<20))
+			return errors.Join(create(Options{Path: p}), os.Truncate(p, 2*int64(os.Getpagesize())), os.Truncate(p, 1<<20))
 		}, ErrFormat},
 		{"newer", func(p string) error {
 			return change(p, func(tx *bbolt.Tx) error {
@@ -147,10 +149,10 @@ func TestForeignFileIsAClearError(t *testing.T) {
 
 // change makes a store at path and changes it behind its back.
 func change(path string, f func(*bbolt.Tx) error) error {
-	if err := create(path); err != nil {
+	if err := create(Options{Path: path}); err != nil {
 		return err
 	}
-	db, err := openFile(path)
+	db, err := openFile(path, false)
 	if err != nil {
 		return err
 	}

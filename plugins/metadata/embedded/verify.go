@@ -18,7 +18,7 @@ func damaged(cause any) error {
 
 // openFile opens a database and reads all of it once. bbolt maps the file into memory and trusts it, so damage shows as a
 // fault or a panic. It must show here, where the error can name the file.
-func openFile(path string) (db *bbolt.DB, err error) {
+func openFile(path string, noSync bool) (db *bbolt.DB, err error) {
 	var file *os.File
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -33,7 +33,7 @@ func openFile(path string) (db *bbolt.DB, err error) {
 		}
 	}()
 	db, err = bbolt.Open(path, 0o600, &bbolt.Options{
-		Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType,
+		Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType, NoSync: noSync, NoGrowSync: noSync,
 		OpenFile: func(name string, flag int, mode os.FileMode) (_ *os.File, err error) {
 			file, err = os.OpenFile(name, flag, mode)
 			return file, err

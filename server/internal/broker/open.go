@@ -32,6 +32,18 @@ type opener struct {
 	common   commitlog.Options // for all partitions
 	tiering  *tiercatalog.Tiering
 	log      *slog.Logger
+
+	ephemeral bool // nothing in the data directory is synced
+}
+
+// acknowledgement returns the word for the synced records of a store. An ephemeral server never says "disk", because even
+// the records of a store that syncs depend on metadata that is not synced.
+func (op *opener) acknowledgement(e pluginpool.Engine) string {
+	word := e.Description().Durability
+	if word == "disk" && op.ephemeral {
+		return "page"
+	}
+	return word
 }
 
 // openPartitions opens the partitions of t whose index is at least first. It returns the indexes of those whose
@@ -112,10 +124,11 @@ func (op *opener) openAs(ctx context.Context, engine pluginpool.Engine, t *Topic
 	}
 	p := o.served
 	if p != nil {
-		p.SetDurability(engine.Description().Durability)
+		p.SetDurability(op.acknowledgement(engine))
 		p.TakeOver(l)
 	} else {
 		p = commitlog.Open(name, l, op.optionsFor(t, engine.Description().Durability))
+		p.SetDurability(op.acknowledgement(engine))
 	}
 	if missing := p.MissingFiles(); missing != nil {
 		op.log.Error("records are missing", "partition", name.Address(), "err", missing)
@@ -305,7 +318,7 @@ func (op *opener) replicate(t *Topic) error {
 				return nil, nil, err
 			}
 			if p := served(int(name.ID)); p != nil {
-				p.SetDurability(e.Description().Durability)
+				p.SetDurability(op.acknowledgement(e))
 			}
 			o.KeepAll = op.peers.RetentionPaused
 			l, cut, err := e.OpenLog(ctx, name, o)

@@ -66,7 +66,7 @@ func (b *Broker) addParts(source pluginSource) {
 			Removals: b.opt.Removals, KeepLimits: b.peers.RetentionPaused, Budget: b.opt.Budget,
 			AuthorizeDue: b.users.authorizeDue, Bucket: b.tiering.Bucket(), Clock: b.opt.Clock, Reads: new(commitlog.ReadCounts),
 		},
-		log: b.log,
+		log: b.log, ephemeral: b.Data().IsEphemeral(),
 	}
 	b.provisioner = &provisioner{
 		topics:   b.topics,

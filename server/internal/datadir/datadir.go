@@ -286,6 +286,9 @@ func (d *Dir) identify() error {
 		return fmt.Errorf("data directory %s has format %d, this server reads up to %d: start a newer version, or choose another with --data",
 			d.Path, format, Format10)
 	}
+	if err := d.checkEphemeral(props["ephemeral"] == "true"); err != nil {
+		return err
+	}
 	id, err := strconv.Atoi(props["broker.id"])
 	if err != nil || props["cluster.id"] == "" {
 		return fmt.Errorf("%s is damaged: it names no broker.id or no cluster.id; restore it from a backup, or choose another data directory with --data", path)
@@ -374,6 +377,9 @@ func (d *Dir) writeIdentity(hasUsers bool) error {
 	} else if d.lasting != 0 {
 		format = d.lasting
 		id += fmt.Sprintf("users=%t\njournal=false\n", hasUsers)
+	}
+	if d.IsEphemeral() {
+		id += "ephemeral=true\n"
 	}
 	return d.WriteFile(propertiesName, fmt.Sprintf("format=%d\ncluster.id=%s\nbroker.id=%d\n%s", format, d.ClusterID, d.BrokerID, id))
 }

@@ -297,7 +297,7 @@ func bypassesService(pkg, imported string) bool {
 
 // composers are the packages that put the implementations of plugins together.
 var composers = []string{
-	"server/internal/mirror", "server/internal/program", "server/internal/program/server",
+	"server/internal/mirror", "server/internal/program", "server/internal/program/inprocess", "server/internal/program/server",
 	"server/internal/quorum", "plugins/sdk", "server/test/harness/sim", "server/test/harness/membroker",
 }
 

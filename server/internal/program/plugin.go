@@ -119,6 +119,15 @@ func runPlugin(kind, name string, stderr io.Writer) int {
 	return exitOK
 }
 
+// openEmbedded opens the metadata file of a data directory.
+func openEmbedded(data string, o embedded.Options) (*embedded.Store, error) {
+	o.Path = filepath.Join(data, "meta", "embedded.db")
+	if err := refuseLostMetadata(o.Path, filepath.Join(data, "logs")); err != nil {
+		return nil, err
+	}
+	return embedded.Open(o)
+}
+
 // refuseLostMetadata refuses to make a new metadata file where there are partitions: they would belong to no topic.
 func refuseLostMetadata(path, logs string) error {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
@@ -156,10 +165,7 @@ func compose(p *sdk.Plugin, cfg pluginConfig) (err error) {
 	case "storage/memory":
 		p.Storage, err = memory.New(memory.Options{Data: cfg.Data, Cap: cfg.Memory})
 	case "metadata/embedded":
-		path := filepath.Join(cfg.Data, "meta", "embedded.db")
-		if err = refuseLostMetadata(path, filepath.Join(cfg.Data, "logs")); err == nil {
-			p.Metadata, err = embedded.Open(embedded.Options{Path: path, Logger: sdk.Logger()})
-		}
+		p.Metadata, err = openEmbedded(cfg.Data, embedded.Options{Logger: sdk.Logger()})
 	case "metadata/zookeeper":
 		z := cfg.Zookeeper
 		p.Metadata, err = zookeeper.Open(zookeeper.Options{

@@ -39,6 +39,9 @@ func prepare(cfg *config.Config, stderr io.Writer) error {
 	if sys.Portable {
 		cfg.Warnings = append(cfg.Warnings, broker.PortableWarning)
 	}
+	if cfg.Ephemeral {
+		cfg.Warnings = append(cfg.Warnings, broker.EphemeralWarning)
+	}
 	if secrets.Changing {
 		key := "cluster.old_secret_file"
 		if cfg.Cluster.OldSecret != "" {

@@ -46,6 +46,17 @@ func (p *program) serve() error {
 	}
 	signal.Notify(p.stops, syscall.SIGTERM, syscall.SIGINT, syscall.SIGUSR2)
 	defer signal.Stop(p.stops)
+	ready := readyFile(p.cfg.ReadyFile)
+	if err := ready.remove(); err != nil {
+		return err
+	}
+	if p.cfg.TemporaryData {
+		removeData, err := p.makeTemporaryData()
+		if err != nil {
+			return err
+		}
+		defer removeData()
+	}
 	stopHeap := p.manageHeap()
 	defer stopHeap()
 	var ports server.Listeners
@@ -61,11 +72,8 @@ func (p *program) serve() error {
 		return err
 	}
 	s := server.New(server.Options{
-		Config: p.cfg, Listeners: ports, Dialer: new(net.Dialer), FS: vfs.OS(), Metadata: metadataOptions(p.cfg), Version: version, Logger: p.log,
-		Objects: objectsOptions(p.cfg.Tier, os.Environ()), Auth: oidcOptions(p.cfg.Auth.OIDC, os.Environ()),
-		Launcher: func(data *datadir.Dir) (launch.Launcher, error) {
-			return launch.NewProcesses(data, sys.Executable(), p.log)
-		},
+		Config: p.cfg, Listeners: ports, Dialer: new(net.Dialer), FS: p.fileSystem(), Metadata: metadataOptions(p.cfg), Version: version, Logger: p.log,
+		Objects: objectsOptions(p.cfg.Tier, os.Environ()), Auth: oidcOptions(p.cfg.Auth.OIDC, os.Environ()), Launcher: p.newLauncher,
 	})
 	interrupted, err = p.untilSignal(s.Start)
 	if interrupted {
@@ -77,11 +85,34 @@ func (p *program) serve() error {
 	case err != nil:
 		return err
 	case !interrupted:
+		err = ready.write(newReadyReport(ports, s.DataPath()), os.Stdout)
+		if err != nil {
+			break
+		}
 		_, _ = fmt.Fprintf(p.stderr, "ready client=%s http=%s data=%s\n", ports.Clients.Addr(), ports.HTTPAddress(), s.DataPath())
 		err = p.handleSignals(s)
+		err = errors.Join(err, ready.remove())
 	}
 	_, closeErr := p.untilSignal(s.Close, syscall.SIGUSR2)
 	return errors.Join(err, closeErr)
+}
+
+func (p *program) fileSystem() vfs.FS {
+	if p.cfg.Ephemeral {
+		return vfs.Ephemeral()
+	}
+	return vfs.OS()
+}
+
+func (p *program) newLauncher(data *datadir.Dir) (launch.Launcher, error) {
+	processes, err := launch.NewProcesses(data, sys.Executable(), p.log)
+	if err != nil {
+		return nil, err
+	}
+	if p.cfg.Ephemeral {
+		return ephemeralLauncher{Launcher: processes, data: data, reserve: p.cfg.Storage.Reserve, log: p.log}, nil
+	}
+	return processes, nil
 }
 
 // handleSignals returns when the server is to be closed.

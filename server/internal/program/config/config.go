@@ -33,6 +33,10 @@ type Invocation struct {
 	File     string // the file that was read; empty without one
 	Test     bool   // check the configuration and exit
 	Recovery Recovery
+
+	ReadyFile     string // "-": standard output; empty: none
+	Ephemeral     bool   // nothing is synced
+	TemporaryData bool   // Data is a pattern for a new directory, which the server removes at its end
 }
 
 // Config is a checked configuration.
@@ -224,16 +228,22 @@ func loadAll(args, env []string) (Config, *loader, error) {
 		l.fault("unexpected argument %q; --help lists the flags", arg)
 	}
 	if *opt.nats {
-		for name, value := range natsDefaults() {
-			l.values.SetDefault(name, value)
-			l.origin[name] = "--nats" // until another source sets the key
-		}
+		l.changeDefaults("--nats", natsDefaults())
 	}
-	c := Config{Invocation: Invocation{File: *opt.file, Test: *opt.test, Recovery: Recovery{*opt.recover, *opt.lost}}}
+	if *opt.ephemeral {
+		l.changeDefaults(ephemeralFlag, ephemeralDefaults())
+	}
+	c := Config{Invocation: Invocation{
+		File: *opt.file, Test: *opt.test, Recovery: Recovery{*opt.recover, *opt.lost}, ReadyFile: *opt.readyFile, Ephemeral: *opt.ephemeral,
+	}}
 	if len(*opt.lost) > 0 && !*opt.recover {
 		l.fault("--lost-brokers needs --recover-metadata; to replace a broker of a working cluster, start a server with its --broker-id and an empty directory")
 	}
-	if !flags.Changed("config") {
+	switch {
+	case flags.Changed("config"):
+	case c.Ephemeral: // a test must not depend on the files of the machine's own server
+		c.File = lookup(env, "TRUNKLINE_CONFIG")
+	default:
 		c.File = findFile(env)
 	}
 	c.File = l.home.path("config", c.File, l.fault)
@@ -249,6 +259,13 @@ func loadAll(args, env []string) (Config, *loader, error) {
 		return Config{}, l, &Error{Faults: l.faults}
 	}
 	return c, l, nil
+}
+
+func (l *loader) changeDefaults(flag string, defaults map[string]string) {
+	for name, value := range defaults {
+		l.values.SetDefault(name, value)
+		l.origin[name] = flag // until another source sets the key
+	}
 }
 
 // clientVariables are the variables of the command line client, without envPrefix.
@@ -344,6 +361,7 @@ func (l *loader) apply(c *Config) {
 	if l.sound("metadata", "zookeeper.servers", "etcd.servers", votersKey) {
 		l.applyMetadata(c)
 		l.applyVoters(c)
+		l.applyEphemeral(c)
 	}
 	l.applyEtcd(&c.Etcd)
 	l.applyTier(&c.Tier)

@@ -15,6 +15,8 @@ type options struct {
 	file          *string
 	test, version *bool
 	nats          *bool
+	ephemeral     *bool
+	readyFile     *string
 }
 
 // flagSet declares the flags of the server. Their values are texts, read by their keys, so that a fault in one reads
@@ -31,6 +33,9 @@ func (l *loader) flagSet() (*pflag.FlagSet, options) {
 
 		version: f.Bool("version", false, "print the version and exit"),
 	}
+	opt.ephemeral = f.Bool("ephemeral", false,
+		"run a throw-away server for tests: it never syncs, acknowledges with page, and without --data deletes its data when it stops")
+	opt.readyFile = f.String("ready-file", "", "when the server is ready, write its addresses as JSON to this `FILE`; - is standard output")
 	opt.recover = f.Bool("recover-metadata", false,
 		"rebuild a new, empty or outdated metadata store from the data directories; start all brokers with this flag, which counts for one start")
 	opt.lost = f.Int32Slice("lost-brokers", nil,

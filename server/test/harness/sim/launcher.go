@@ -9,22 +9,18 @@ import (
 	"net"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/bridge/nats"
 	"github.com/trunkline-mq/trunkline/plugins/host"
-	"github.com/trunkline-mq/trunkline/plugins/partitioner"
-	"github.com/trunkline-mq/trunkline/plugins/partitioner/jump"
-	"github.com/trunkline-mq/trunkline/plugins/partitioner/stated"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
 	"github.com/trunkline-mq/trunkline/plugins/storage/memory"
-	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/mirror"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
+	"github.com/trunkline-mq/trunkline/server/internal/program/inprocess"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim/memstore"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
@@ -41,7 +37,7 @@ func (l *launcher) Listen() (net.Listener, error) { return l.process.sockets.loc
 func (l *launcher) Close() error { return nil }
 
 func (l *launcher) Supervise(spec launch.Spec, _ host.Options) launch.Supervisor {
-	return newSupervisor(spec, l.open, l.process.log.With("kind", spec.Kind, "name", spec.Name))
+	return inprocess.NewSupervisor(spec, l.open, "dev", l.process.log)
 }
 
 // errNeedsProcess is the error for the store archive, which lends sockets, and for the plugins of third parties.
@@ -65,27 +61,22 @@ func (l *launcher) open(spec launch.Spec, inst *launch.Instance, log *slog.Logge
 	case spec.Kind == launch.KindBridge:
 		return l.openBridge(spec.Config, inst, log)
 	}
-	inst.Partitioner = directPartitioner{jump.New()}
-	if planner, ok := stated.New(spec.Name); ok {
-		inst.Partitioner = directPartitioner{planner}
-	}
-	return inst.Partitioner.Close, nil
+	return inprocess.AttachPartitioner(inst, spec.Name), nil
 }
 
 func (l *launcher) openStore(name string, inst *launch.Instance, log *slog.Logger) (stop func() error, err error) {
-	client := new(storeClient)
+	var store inprocess.Store
 	switch name {
 	case filelog.Name:
-		client.store, err = filelog.New(filelog.Options{
+		store, err = filelog.New(filelog.Options{
 			Data: l.data.Path, FS: l.data.FS, Reserve: l.cfg.Storage.Reserve, Clock: &l.process.machine.clock, Logger: log,
 		})
 	case memory.Name:
-		client.store, err = memory.New(memory.Options{Data: l.data.Path, FS: l.data.FS, Cap: l.cfg.Storage.Memory})
+		store, err = memory.New(memory.Options{Data: l.data.Path, FS: l.data.FS, Cap: l.cfg.Storage.Memory})
 	default:
 		err = errNeedsProcess
 	}
-	inst.Storage = client
-	return client.stop, err
+	return inprocess.AttachStore(inst, store), err
 }
 
 func (l *launcher) openMetadata(inst *launch.Instance) (stop func() error, _ error) {
@@ -149,12 +140,3 @@ func (l *launcher) openBridge(text []byte, inst *launch.Instance, log *slog.Logg
 	inst.Bridge = func(context.Context) (bridge.Status, error) { return b.Status(), nil }
 	return b.Close, nil
 }
-
-// directPartitioner implements launch.Partitioner. The included partitioners never wait, so it needs no deadline.
-type directPartitioner struct{ partitioner.Partitioner }
-
-func (p directPartitioner) AssignWithin(ctx context.Context, _ time.Duration, r partitioner.AssignRequest, to []partition.ID) error {
-	return p.Partitioner.(partitioner.Assigner).Assign(ctx, r, to)
-}
-
-func (directPartitioner) Close() error { return nil }

@@ -1,4 +1,4 @@
-package sim
+package inprocess
 
 import (
 	"context"
@@ -15,13 +15,10 @@ import (
 // restartPause is the time between the end of a plugin and the start of its successor.
 const restartPause = 100 * time.Millisecond
 
-// opener starts a plugin, and puts its contract into inst.
-type opener func(spec launch.Spec, inst *launch.Instance, log *slog.Logger) (stop func() error, _ error)
-
 // supervisor keeps one plugin running inside the process. It implements launch.Supervisor.
 type supervisor struct {
 	spec    launch.Spec
-	open    opener
+	open    Opener
 	log     *slog.Logger
 	reloads chan chan error
 	current *plugin // owned by Start, then by Run; nil after a failed start
@@ -34,12 +31,14 @@ type supervisor struct {
 type plugin struct {
 	launch.Instance
 	stop   func() error
-	killed chan error // has the first reason
+	killed chan error      // has the first reason
+	failed <-chan struct{} // closed when the plugin gives up; may be nil
 }
 
-func newSupervisor(spec launch.Spec, open opener, log *slog.Logger) *supervisor {
-	status := host.Status{Kind: spec.Kind, Name: spec.Name, State: host.StateStopped, Since: time.Now(), Version: "dev"}
-	return &supervisor{spec: spec, open: open, log: log, reloads: make(chan chan error), status: status}
+// NewSupervisor returns a supervisor that has not started its plugin yet. The plugin has no process id.
+func NewSupervisor(spec launch.Spec, open Opener, version string, log *slog.Logger) launch.Supervisor {
+	status := host.Status{Kind: spec.Kind, Name: spec.Name, State: host.StateStopped, Since: time.Now(), Version: version}
+	return &supervisor{spec: spec, open: open, log: log.With("kind", spec.Kind, "name", spec.Name), reloads: make(chan chan error), status: status}
 }
 
 func (s *supervisor) Start(ctx context.Context) (err error) {
@@ -55,6 +54,9 @@ func (s *supervisor) Start(ctx context.Context) (err error) {
 	if err != nil {
 		s.Blame(err)
 		return err
+	}
+	if store, ok := p.Metadata.(interface{ Failed() <-chan struct{} }); ok {
+		p.failed = store.Failed()
 	}
 	if err := s.spec.OnUp(ctx, &p.Instance); err != nil {
 		s.Blame(err)
@@ -81,6 +83,9 @@ func (s *supervisor) Run(ctx context.Context) error {
 		case reason := <-s.current.killed:
 			s.Blame(reason)
 			s.retire(reason)
+		case <-s.current.failed:
+			s.Blame(host.ErrExited)
+			s.retire(host.ErrExited)
 		case answer := <-s.reloads:
 			s.retire(host.ErrReloaded)
 			answer <- s.Start(ctx)

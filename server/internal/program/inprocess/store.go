@@ -1,4 +1,4 @@
-package sim
+package inprocess
 
 import (
 	"context"
@@ -21,10 +21,7 @@ const (
 // storeClient gives the calls of a store the deadlines that they have between processes. So the core can give up on a
 // store whose disk is frozen. It calls an optional method only if the store's description offers it.
 type storeClient struct {
-	store interface {
-		storage.Plugin
-		Stop() error
-	}
+	store Store
 	calls sync.WaitGroup
 
 	mu      sync.Mutex

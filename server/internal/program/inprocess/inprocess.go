@@ -1,0 +1,50 @@
+// Package inprocess runs included plugins inside the server's process. A server with --ephemeral does so because it starts
+// faster, and tests of whole clusters do so because they use a fake clock.
+package inprocess
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/partitioner"
+	"github.com/trunkline-mq/trunkline/plugins/partitioner/jump"
+	"github.com/trunkline-mq/trunkline/plugins/partitioner/stated"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
+)
+
+// Opener starts a plugin, and puts its contract into inst.
+type Opener func(spec launch.Spec, inst *launch.Instance, log *slog.Logger) (stop func() error, _ error)
+
+// Store is an included storage plugin.
+type Store interface {
+	storage.Plugin
+	Stop() error
+}
+
+// AttachStore puts a store into inst.
+func AttachStore(inst *launch.Instance, store Store) (stop func() error) {
+	client := &storeClient{store: store}
+	inst.Storage = client
+	return client.stop
+}
+
+// AttachPartitioner puts the included partitioner with a name into inst.
+func AttachPartitioner(inst *launch.Instance, name string) (stop func() error) {
+	inst.Partitioner = directPartitioner{jump.New()}
+	if planner, ok := stated.New(name); ok {
+		inst.Partitioner = directPartitioner{planner}
+	}
+	return inst.Partitioner.Close
+}
+
+// directPartitioner implements launch.Partitioner. The included partitioners never wait, so it needs no deadline.
+type directPartitioner struct{ partitioner.Partitioner }
+
+func (p directPartitioner) AssignWithin(ctx context.Context, _ time.Duration, r partitioner.AssignRequest, to []partition.ID) error {
+	return p.Partitioner.(partitioner.Assigner).Assign(ctx, r, to)
+}
+
+func (directPartitioner) Close() error { return nil }
