@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -130,9 +131,24 @@ func (s Store) Names() ([]string, error) {
 	return names, nil
 }
 
+// checkSpelling is CheckName, but also refuses a name under which a file system that ignores case finds another context.
+func (s Store) checkSpelling(name string) error {
+	if err := CheckName(name); err != nil {
+		return err
+	}
+	if _, err := os.Lstat(s.file(name)); err != nil {
+		return nil // the caller finds the same
+	}
+	names, err := s.Names()
+	if err != nil || slices.Contains(names, name) {
+		return err
+	}
+	return fmt.Errorf("%s differs only in case from another context, and this file system ignores case; trunkline context ls lists them", name)
+}
+
 // Get returns a context, or ErrUnknown.
 func (s Store) Get(name string) (Context, error) {
-	if err := CheckName(name); err != nil {
+	if err := s.checkSpelling(name); err != nil {
 		return Context{}, err
 	}
 	text, err := os.ReadFile(s.file(name))
@@ -166,7 +182,7 @@ func plain(err error) string {
 
 // Add keeps a new context. ErrExists where the name is taken.
 func (s Store) Add(name string, c Context) error {
-	if err := CheckName(name); err != nil {
+	if err := s.checkSpelling(name); err != nil {
 		return err
 	}
 	if _, err := os.Lstat(s.file(name)); err == nil {
@@ -181,7 +197,7 @@ func (s Store) Add(name string, c Context) error {
 
 // Remove deletes a context and reports whether it was selected. It returns ErrUnknown if the context does not exist.
 func (s Store) Remove(name string) (selected bool, err error) {
-	if err := CheckName(name); err != nil {
+	if err := s.checkSpelling(name); err != nil {
 		return false, err
 	}
 	err = os.Remove(s.file(name))
