@@ -145,7 +145,7 @@ func (b *Broker) finishDeletionLocked(ctx context.Context, store metadata.Store,
 	for i := range grave.Partitions {
 		part := storage.Partition{Topic: grave.Name, TopicID: grave.ID, ID: partition.ID(i)}
 		if grave.KeepsLogs {
-			if err := b.Data().Discard(part.String(), grave.ID); err != nil {
+			if err := b.Data().Discard(part); err != nil {
 				return err
 			}
 		}

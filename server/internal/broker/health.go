@@ -306,6 +306,7 @@ func (hc *HealthCheck) strayLogs() (withoutTopic, movedAway []string) {
 		if other := topics[t.Meta.Name]; other == nil || t.Meta.Partitions > other.Meta.Partitions {
 			topics[t.Meta.Name] = t
 		}
+		topics[datadir.Alias(t.Meta.Name, t.Meta.ID)] = t
 	}
 	for _, l := range logs {
 		if t := topics[l.Topic]; t == nil || int32(l.Partition) >= t.Meta.Partitions {

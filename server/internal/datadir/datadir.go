@@ -70,6 +70,7 @@ type Dir struct {
 	Writes    Writes // of WriteFile and WritePrivate
 	anyNumber bool   // see TakesAnyNumber
 	lock      vfs.File
+	names     storedNames
 
 	hasUsers      atomic.Bool
 	marking       iolock.Mutex // held while the identity is written
@@ -319,7 +320,9 @@ func (d *Dir) identify() error {
 
 // ownNames are the directories in which the server and the shipped plugins write and delete. "adopt" is not among them:
 // people fill it, perhaps before the first start.
-var ownNames = []string{"archive", "cleaner", "dedup", "index", "logs", "memory", "meta", "oidc", "quarantine", "removed", "run", "samples", "tmp", "trash"}
+var ownNames = []string{
+	aliasesName, "archive", "cleaner", "dedup", "index", "logs", "memory", "meta", "oidc", "quarantine", "removed", "run", "samples", "tmp", "trash",
+}
 
 // refuseForeign refuses a directory without an identity that has files where the server would write or delete.
 func (d *Dir) refuseForeign() error {

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 )
 
@@ -13,7 +14,12 @@ import (
 const DiscardedName = "discarded"
 
 // Discard moves a directory of the default store to DiscardedName, unless it is missing or belongs to another topic id.
-func (d *Dir) Discard(name, topicID string) error {
+func (d *Dir) Discard(p storage.Partition) error {
+	stored, err := d.StoredName(LogsName, p)
+	if err != nil {
+		return err
+	}
+	name, topicID := stored.String(), p.TopicID
 	from := filepath.Join(d.Path, "logs", name)
 	identity, err := vfs.ReadFile(d.FS, filepath.Join(from, kafkalog.PartitionMetadataName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -29,7 +35,7 @@ func (d *Dir) Discard(name, topicID string) error {
 	if err := vfs.MakeDirs(d.FS, folder); err != nil {
 		return err
 	}
-	if err := d.FS.Rename(from, filepath.Join(folder, name)); err != nil {
+	if err := d.FS.Rename(from, filepath.Join(folder, p.String())); err != nil {
 		return err
 	}
 	return errors.Join(d.FS.SyncDir(folder), d.FS.SyncDir(filepath.Dir(from)))

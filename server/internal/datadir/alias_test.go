@@ -1,0 +1,92 @@
+package datadir
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+)
+
+// probedFS finds the names with which a Dir probes the file system, so that it seems to ignore case.
+type probedFS struct{ vfs.FS }
+
+func (f probedFS) Stat(path string) (vfs.Info, error) {
+	if name := filepath.Base(path); name == ".CANARY" || name == "META.PROPERTIES" {
+		return vfs.Info{}, nil
+	}
+	return f.FS.Stat(path)
+}
+
+func partitionOf(topic, digit string) storage.Partition {
+	return storage.Partition{Topic: topic, TopicID: strings.Repeat(digit, 32)}
+}
+
+func TestReserveNameGivesAliasOnlyIfAnotherSpellingHasTheName(t *testing.T) {
+	for _, test := range []struct {
+		name, folder      string
+		onDisk            []string
+		sensitive, create bool
+		wantAlias         bool
+	}{
+		{name: "free", folder: "logs", create: true},
+		{name: "own directory", folder: "logs", onDisk: []string{"logs/orders-0"}, create: true},
+		{name: "taken", folder: "logs", onDisk: []string{"logs/Orders-0"}, create: true, wantAlias: true},
+		{name: "case-sensitive", folder: "logs", onDisk: []string{"logs/Orders-0"}, sensitive: true, create: true},
+		{name: "other partition", folder: "logs", onDisk: []string{"logs/Orders-1"}, create: true},
+		{name: "other store", folder: "logs", onDisk: []string{"archive/Orders-0"}, create: true},
+		{name: "taken by a quarantined log", folder: "logs", onDisk: []string{"quarantine/Orders-0.ab.2"}, create: true, wantAlias: true},
+		{name: "an earlier version has quarantined the other", folder: "logs", onDisk: []string{"quarantine/Orders-0.ab", "logs/orders-0"}},
+		{name: "an earlier version has quarantined it", folder: "logs", onDisk: []string{"quarantine/orders-0.ab", "logs/Orders-0"}, wantAlias: true},
+		{name: "taken in the archive", folder: "archive", onDisk: []string{"archive/Orders-0"}, create: true, wantAlias: true},
+		{name: "inherited in the archive", folder: "archive", onDisk: []string{"archive/Orders-0"}},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			d := &Dir{FS: probedFS{vfs.OS()}, Path: t.TempDir()}
+			if test.sensitive {
+				d.FS = vfs.OS()
+			}
+			for _, name := range test.onDisk {
+				if err := os.MkdirAll(filepath.Join(d.Path, name), 0o700); err != nil {
+					t.Fatal(err)
+				}
+			}
+			p := partitionOf("orders", "1")
+			stored, err := d.ReserveName(test.folder, p, test.create)
+			if err != nil || (stored != p) != test.wantAlias || d.HasRaised(Format10) != test.wantAlias {
+				t.Fatalf("stored as %s, format raised: %t, error: %v", stored, d.HasRaised(Format10), err)
+			}
+			copied := &Dir{FS: vfs.OS(), Path: d.Path}
+			if got, err := copied.StoredName(test.folder, p); got != stored || err != nil {
+				t.Errorf("on a case-sensitive file system it is %s instead of %s: %v", got, stored, err)
+			}
+		})
+	}
+}
+
+func TestNameIsReservedUntilItsPartitionIsDeleted(t *testing.T) {
+	d := &Dir{FS: probedFS{vfs.OS()}, Path: t.TempDir()}
+	reserve := func(p storage.Partition, wantAlias bool) {
+		t.Helper()
+		stored, err := d.ReserveName(LogsName, p, true)
+		if err != nil || (stored != p) != wantAlias || stored.Valid() != nil {
+			t.Fatalf("%s is stored as %s: %v", p, stored, err)
+		}
+	}
+	release := func(p storage.Partition) {
+		t.Helper()
+		if err := d.ReleaseName(LogsName, p); err != nil {
+			t.Fatal(err)
+		}
+	}
+	upper, lower := partitionOf(strings.Repeat("A", 249), "1"), partitionOf(strings.Repeat("a", 249), "2")
+	reserve(upper, false)
+	release(partitionOf(upper.Topic, "3")) // an earlier topic of that name
+	reserve(lower, true)
+	release(upper)
+	reserve(lower, true)
+	release(lower)
+	reserve(lower, false)
+}
