@@ -139,7 +139,7 @@ func MemoryFile(name string) (fd int, _ error) {
 
 const sizeSeals = unix.F_SEAL_SHRINK | unix.F_SEAL_GROW
 
-// SealedFile is MemoryFile for a size that nobody can change, so that other processes can safely map all of the file.
+// SealedFile is MemoryFile for a size that is fixed, so that other processes can safely map all of the file.
 func SealedFile(name string, size int64) (fd int, err error) {
 	fd, err = unix.MemfdCreate(name, unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	if err != nil {
@@ -155,7 +155,7 @@ func SealedFile(name string, size int64) (fd int, err error) {
 	return fd, nil
 }
 
-// IsSealed reports whether nobody can change the size of a file.
+// IsSealed reports whether the size of a file is fixed.
 func IsSealed(fd int) bool {
 	seals, err := unix.FcntlInt(uintptr(fd), unix.F_GET_SEALS, 0)
 	return err == nil && seals&sizeSeals == sizeSeals

@@ -10,29 +10,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// startRuns is how often a start is measured.
-const startRuns = 11
-
-// BenchmarkStart is the time from the start of the process to its ready line, on an empty directory and with its three
-// plugins running.
-func BenchmarkStart(b *testing.B) {
-	describe()
-	for b.Loop() {
-		var ms []float64
-		for range startRuns {
-			start := time.Now()
-			s := harness.Start(b)
-			ms = append(ms, float64(time.Since(start).Microseconds())/1000)
-			if n := len(s.Plugins()); n != 3 {
-				b.Fatalf("%d plugins run", n)
-			}
-			s.Kill()
-		}
-		b.Logf("%s ms", spread(ms))
-		b.ReportMetric(median(ms), "ms-to-ready")
-	}
-}
-
 // idleTime is how long a server is left alone before it is measured.
 const idleTime = 5 * time.Second
 

@@ -25,7 +25,7 @@ type trunklineServers struct {
 	unsynced bool // new topics and streams have sync=never
 }
 
-var otherBuild = flag.String("other", "", "folder with another build of trunkline-server, which BenchmarkPeers and BenchmarkCloudDisk also measure")
+var otherBuild = flag.String("other", "", "folder with another build of trunkline-server, which the benchmarks Peers, CloudDisk and Start also measure")
 
 // build is a version of Trunkline.
 type build struct{ name, program string }

@@ -20,6 +20,7 @@ func (l *loader) applyEphemeral(c *Config) {
 	}
 	c.TemporaryData = l.origin["data"] == ephemeralFlag
 	if c.Metadata != MetadataEmbedded && c.Metadata != "" {
-		l.fault("%s runs a standalone server, and cannot use the metadata store %s; leave out the flag, or the options for a cluster", ephemeralFlag, c.Metadata)
+		l.fault("%s runs a standalone server, and cannot use the metadata store %s; leave out the flag, or the options for a cluster",
+			ephemeralFlag, c.Metadata)
 	}
 }
