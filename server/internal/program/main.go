@@ -20,6 +20,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 	"github.com/trunkline-mq/trunkline/server/internal/program/hangup"
+	"github.com/trunkline-mq/trunkline/server/internal/program/startgc"
 	"github.com/trunkline-mq/trunkline/server/internal/program/termlog"
 )
 
@@ -33,9 +34,13 @@ const (
 // version is the version of the program and of its plugins.
 var version = buildinfo.Version("")
 
+// startTime is longer than a usual start, and ends before paceCollector first sets the pace.
+const startTime = heapTick / 4
+
 // Main runs the program and ends the process. The linker may have set a version.
 func Main(linked string) {
 	version = buildinfo.Version(linked)
+	time.AfterFunc(startTime, startgc.End)
 	os.Exit(run(os.Args[1:], os.Environ(), os.Stderr))
 }
 
