@@ -161,6 +161,7 @@ var layers = map[string][]string{
 	"clients/go/internal/resume":   {"protocol"},
 	"clients/go/internal/loopback": {},
 	"clients/go/tlfake":            {"protocol", "clients/go/internal/loopback"},
+	"clients/go/tltest":            {},
 	"clients/trunkline":            {"clients/cli/program"},
 	"clients/cli":                  {"clients/cli/program"},
 	"clients/cli/program":          {"protocol", "clients/go", "clients/cli", "clients/internal"},
