@@ -15,7 +15,7 @@ example = awk -v title="$(1)" '/^ *```/ { at = index($$0, "`"); shown = substr($
 
 # The examples of the manual are checked as files. Tests need no types.
 PYTHON_FILES = $(shell find clients internal packaging plugins protocol server -name '*.py' -not -path '*/node_modules/*') $(PYTHON_EXAMPLES:%=bin/tools/%)
-PYTHON_EXAMPLES := worker.py receipts.py batch.py share.py
+PYTHON_EXAMPLES := worker.py receipts.py batch.py share.py conftest.py test_orders.py
 lint-python: python-tools ## check the Python code with ruff and mypy
 	@for name in $(PYTHON_EXAMPLES); do \
 		$(call example,python $$name) >bin/tools/$$name && [ -s bin/tools/$$name ] || exit 1; done
@@ -26,13 +26,19 @@ lint-python: python-tools ## check the Python code with ruff and mypy
 # The tools are installed below bin, and check a copy of the script there. The go.mod hides the Go files of npm packages.
 CONSOLE  := server/internal/front/web/console
 JS_TOOLS := bin/tools/javascript
+# These examples import Node's own modules, so tsc checks them apart from the console, which must not see Node's names.
+NODE_EXAMPLES := trunkline.mjs orders.test.mjs
+NPM_FLAGS     := --loglevel=error --ignore-scripts --no-audit --no-fund
 lint-javascript: ## check the JavaScript of the console and the manual with eslint and tsc; needs npm
 	$(call apt-install,$(if $(shell command -v npm 2>/dev/null),,npm))
 	@mkdir -p $(JS_TOOLS) && echo 'module tools' >$(JS_TOOLS)/go.mod && cp $(CONSOLE)/lint/* $(CONSOLE)/static/*.js $(JS_TOOLS)
-	@$(call example,js shop.mjs) >$(JS_TOOLS)/shop.mjs && [ -s $(JS_TOOLS)/shop.mjs ]
-	@cd $(JS_TOOLS) && { cmp -s package-lock.json node_modules/pins || \
-		{ npm ci --loglevel=error --ignore-scripts --no-audit --no-fund && cp package-lock.json node_modules/pins; }; }
-	cd $(JS_TOOLS) && node_modules/.bin/eslint --max-warnings 0 console.js shop.mjs && node_modules/.bin/tsc
+	@for name in shop.mjs $(NODE_EXAMPLES); do \
+		$(call example,js $$name) >$(JS_TOOLS)/$$name && [ -s $(JS_TOOLS)/$$name ] || exit 1; done
+	@cd $(JS_TOOLS) && { cat package-lock.json && echo '$(NODE_PINS)'; } >pins && { cmp -s pins node_modules/pins || \
+		{ npm ci $(NPM_FLAGS) && npm install $(NPM_FLAGS) --no-save $(NODE_PINS) && cp pins node_modules/pins; }; }
+	cd $(JS_TOOLS) && node_modules/.bin/eslint --max-warnings 0 console.js shop.mjs $(NODE_EXAMPLES) && node_modules/.bin/tsc
+	cd $(JS_TOOLS) && echo '{"extends": "./tsconfig.json", "compilerOptions": {"types": ["node"]}, "files": [], "include": ["*.mjs"]}' >node.json && \
+		node_modules/.bin/tsc --project node.json
 
 ACTIONLINT         := v1.7.12
 ACTIONLINT_PROGRAM := bin/tools/actionlint-$(ACTIONLINT)/actionlint

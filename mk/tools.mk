@@ -10,8 +10,10 @@ PROTOC_GEN_GO_GRPC     := v1.6.2
 # The linters for Python with all that they need, and the libraries that our Python code imports.
 PYTHON_PINS := ruff==0.17.8 mypy==2.5.0 ast_serialize==0.13.1 librt==0.17.0 mypy_extensions==1.2.0 pathspec==1.1.1 \
 	typing_extensions==4.16.0 types-grpcio==1.85.0.20261028 types-protobuf==7.37.0.20261223 grpcio==1.86.1 protobuf==7.37.1 \
-	nats-py==2.16.0 confluent-kafka==2.16.2
+	nats-py==2.16.0 confluent-kafka==2.16.2 pytest==9.2.0 iniconfig==2.3.1 packaging==26.4 pluggy==1.7.0 Pygments==2.21.1
 VENV := bin/tools/python
+# The types of Node's own modules, for the manual's examples.
+NODE_PINS := @types/node@22.20.8 undici-types@6.21.0
 
 VENV_PACKAGES = $(if $(shell python3 -c 'import ensurepip; print(1)' 2>/dev/null),,python3 python3-venv)
 

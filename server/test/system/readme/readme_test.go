@@ -136,6 +136,7 @@ var runElsewhere = map[string]string{
 	"docs/guides/sso.md":        "release/login",
 	"docs/guides/java.md":       "release/guides",
 	"docs/guides/javascript.md": "release/guides",
+	"docs/guides/testing.md":    "system/fixtures and release/guides",
 }
 
 func TestDocumentedCommandsRun(t *testing.T) {
