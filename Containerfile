@@ -9,6 +9,8 @@ COPY bin/dist/${TARGETARCH}/etc/ /etc/
 COPY bin/dist/${TARGETARCH}/usr/share/doc/ /usr/share/doc/
 COPY --chown=65532:65532 bin/dist/${TARGETARCH}/var/lib/ /var/lib/
 ENV PATH=/usr/bin
+# The image has no /tmp, which --ephemeral would need.
+ENV TMPDIR=/var/lib/trunkline
 # These go before the configuration file: inside a container, the loopback address cannot be reached from outside.
 ENV TRUNKLINE_LISTEN=0.0.0.0:8765 TRUNKLINE_HTTP=0.0.0.0:8766
 EXPOSE 8765 8766

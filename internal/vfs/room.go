@@ -8,13 +8,14 @@ import (
 
 var _ Room = osFS{}
 
-func (osFS) Volume(path string) (Volume, error) {
+func (o osFS) Volume(path string) (Volume, error) {
 	var st unix.Statfs_t
 	if err := retry(func() error { return unix.Statfs(path, &st) }); err != nil {
 		return Volume{}, pathError("statfs", path, err)
 	}
 	block := int64(st.Bsize)
-	return Volume{Size: int64(st.Blocks) * block, Free: int64(st.Bavail) * block, Volatile: sys.IsInMemory(&st)}, nil
+	isVolatile := sys.IsInMemory(&st) && !o.unsynced // without syncs, a disk promises no more than memory
+	return Volume{Size: int64(st.Blocks) * block, Free: int64(st.Bavail) * block, Volatile: isVolatile}, nil
 }
 
 // InPlace reports whether bytes that are written over others of f take their blocks, as on ext4 and XFS. Then a sync of them has

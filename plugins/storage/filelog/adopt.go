@@ -392,7 +392,8 @@ func (v *recovery) findStart() error {
 	if err != nil {
 		return err
 	}
-	start, ok, err := kafkalog.FindOffset(text, v.r.Partition.Topic, v.r.Partition.ID)
+	topic := strings.TrimSuffix(v.r.Partition.Topic, "."+v.r.Partition.TopicID) // Kafka does not know the server's alias
+	start, ok, err := kafkalog.FindOffset(text, topic, v.r.Partition.ID)
 	if err != nil {
 		return fmt.Errorf("%w: %s: %w; copy it again, or remove it to get back records that were deleted in Kafka", errAdopt, path, err)
 	}

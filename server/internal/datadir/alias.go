@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
@@ -42,13 +43,26 @@ type storedNames struct {
 	// owners has, by the folder of a store, the partitions by their names in lower case. The inner map is nil if the file
 	// system is case-sensitive. A partition that was only found on disk has no topic id.
 	owners map[string]map[string]storage.Partition
+	// aliases has the names of the files in aliasesName.
+	aliases map[string]bool
+}
+
+// readAliases lists the aliases once, so that opening a partition needs no I/O for its name.
+func (d *Dir) readAliases() error {
+	entries, err := d.FS.ReadDir(filepath.Join(d.Path, aliasesName))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) { // earlier versions have allowed a file of that name
+		return explain(d.Path, err)
+	}
+	d.names.aliases = make(map[string]bool)
+	for _, e := range entries {
+		d.names.aliases[e.Name()] = true
+	}
+	return nil
 }
 
 func ownerKey(p storage.Partition) string { return strings.ToLower(p.String()) }
 
-func (d *Dir) aliasPath(p storage.Partition) string {
-	return filepath.Join(d.Path, aliasesName, fmt.Sprintf("%s-%d", p.TopicID, p.ID))
-}
+func aliasFile(p storage.Partition) string { return fmt.Sprintf("%s-%d", p.TopicID, p.ID) }
 
 // StoredName returns the name that a partition has in the store with this folder. It changes nothing.
 func (d *Dir) StoredName(folder string, p storage.Partition) (storage.Partition, error) {
@@ -66,8 +80,11 @@ func (d *Dir) ReserveName(folder string, p storage.Partition, create bool) (stor
 	if err != nil {
 		return stored, err
 	}
+	if stored != p && create && !d.names.aliases[aliasFile(p)] {
+		return stored, d.storeAliasLocked(p)
+	}
 	if stored != p {
-		return stored, d.storeAlias(p)
+		return stored, nil
 	}
 	if owners := d.names.owners[folder]; owners != nil {
 		owners[ownerKey(p)] = p
@@ -83,28 +100,38 @@ func (d *Dir) ReleaseName(folder string, p storage.Partition) error {
 	if owners := d.names.owners[folder]; owners[ownerKey(p)] == p && !vfs.MayExist(d.FS, filepath.Join(d.Path, folder, p.String())) {
 		delete(owners, ownerKey(p))
 	}
-	has, err := d.exists(d.aliasPath(p))
-	if !has {
+	if !d.names.aliases[aliasFile(p)] {
+		return nil
+	}
+	aliases := filepath.Join(d.Path, aliasesName)
+	if err := d.FS.Remove(filepath.Join(aliases, aliasFile(p))); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return errors.Join(d.FS.Remove(d.aliasPath(p)), d.FS.SyncDir(filepath.Join(d.Path, aliasesName)))
+	delete(d.names.aliases, aliasFile(p))
+	return d.FS.SyncDir(aliases)
 }
 
 func (d *Dir) storedNameLocked(folder string, p storage.Partition, create bool) (storage.Partition, error) {
-	if has, err := d.exists(d.aliasPath(p)); has || err != nil {
-		return aliased(p), err
+	if d.names.aliases[aliasFile(p)] || create && d.looksLikeAliasLocked(p) {
+		return aliased(p), nil
 	}
+	// An existing partition without an alias has its own name, perhaps in a directory that a deleted topic has left with
+	// another spelling. Only the default store would quarantine another topic's log in that place.
+	keepsName := !create && folder != LogsName
 	owners, err := d.ownersLocked(folder)
 	if err != nil {
 		return p, err
 	}
-	owner, isTaken := owners[ownerKey(p)]
-	// Under earlier versions, other stores than the default have reused the directory of a deleted topic with its spelling.
-	mayBeInherited := folder != LogsName && !create && owner.TopicID == ""
-	if isTaken && owner.Topic != p.Topic && !mayBeInherited {
+	if owner, isTaken := owners[ownerKey(p)]; isTaken && owner.Topic != p.Topic && !keepsName {
 		return aliased(p), nil
 	}
 	return p, nil
+}
+
+// looksLikeAliasLocked reports whether the name of p ends like the alias of another partition.
+func (d *Dir) looksLikeAliasLocked(p storage.Partition) bool {
+	suffix := p.Topic[strings.LastIndexByte(p.Topic, '.')+1:]
+	return d.names.aliases[aliasFile(storage.Partition{TopicID: strings.ToLower(suffix), ID: p.ID})]
 }
 
 // ownersLocked returns the owners of the names in a store. The first call reads them from the disk.
@@ -159,9 +186,9 @@ func (d *Dir) readOwners(folder string) (map[string]storage.Partition, error) {
 	return owners, nil
 }
 
-// storeAlias durably records that p has an alias. It first raises the format, because earlier versions would open the
+// storeAliasLocked durably records that p has an alias. It first raises the format, because earlier versions would open the
 // other topic's log in its place, and quarantine it.
-func (d *Dir) storeAlias(p storage.Partition) error {
+func (d *Dir) storeAliasLocked(p storage.Partition) error {
 	if err := d.Raise(Format10); err != nil {
 		return err
 	}
@@ -169,14 +196,14 @@ func (d *Dir) storeAlias(p storage.Partition) error {
 	if err := vfs.MakeDirs(d.FS, folder); err != nil {
 		return err
 	}
-	has, err := d.exists(d.aliasPath(p))
-	if err == nil && !has {
-		err = vfs.WriteNew(d.FS, d.aliasPath(p), nil)
-	}
-	if err != nil {
+	if err := vfs.WriteNew(d.FS, filepath.Join(folder, aliasFile(p)), nil); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return d.FS.SyncDir(folder)
+	if err := d.FS.SyncDir(folder); err != nil {
+		return err
+	}
+	d.names.aliases[aliasFile(p)] = true
+	return nil
 }
 
 // OfferAs gives the directory of p in adopt the name under which the store looks for it. undo restores the operator's

@@ -20,6 +20,14 @@ func (f probedFS) Stat(path string) (vfs.Info, error) {
 	return f.FS.Stat(path)
 }
 
+func dirAt(t *testing.T, fsys vfs.FS, path string) *Dir {
+	d := &Dir{FS: fsys, Path: path}
+	if err := d.readAliases(); err != nil {
+		t.Fatal(err)
+	}
+	return d
+}
+
 func partitionOf(topic, digit string) storage.Partition {
 	return storage.Partition{Topic: topic, TopicID: strings.Repeat(digit, 32)}
 }
@@ -44,7 +52,7 @@ func TestReserveNameGivesAliasOnlyIfAnotherSpellingHasTheName(t *testing.T) {
 		{name: "inherited in the archive", folder: "archive", onDisk: []string{"archive/Orders-0"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			d := &Dir{FS: probedFS{vfs.OS()}, Path: t.TempDir()}
+			d := dirAt(t, probedFS{vfs.OS()}, t.TempDir())
 			if test.sensitive {
 				d.FS = vfs.OS()
 			}
@@ -55,10 +63,13 @@ func TestReserveNameGivesAliasOnlyIfAnotherSpellingHasTheName(t *testing.T) {
 			}
 			p := partitionOf("orders", "1")
 			stored, err := d.ReserveName(test.folder, p, test.create)
-			if err != nil || (stored != p) != test.wantAlias || d.HasRaised(Format10) != test.wantAlias {
+			if err != nil || (stored != p) != test.wantAlias || d.HasRaised(Format10) != (test.wantAlias && test.create) {
 				t.Fatalf("stored as %s, format raised: %t, error: %v", stored, d.HasRaised(Format10), err)
 			}
-			copied := &Dir{FS: vfs.OS(), Path: d.Path}
+			if !test.create {
+				return
+			}
+			copied := dirAt(t, vfs.OS(), d.Path)
 			if got, err := copied.StoredName(test.folder, p); got != stored || err != nil {
 				t.Errorf("on a case-sensitive file system it is %s instead of %s: %v", got, stored, err)
 			}
@@ -67,7 +78,7 @@ func TestReserveNameGivesAliasOnlyIfAnotherSpellingHasTheName(t *testing.T) {
 }
 
 func TestNameIsReservedUntilItsPartitionIsDeleted(t *testing.T) {
-	d := &Dir{FS: probedFS{vfs.OS()}, Path: t.TempDir()}
+	d := dirAt(t, probedFS{vfs.OS()}, t.TempDir())
 	reserve := func(p storage.Partition, wantAlias bool) {
 		t.Helper()
 		stored, err := d.ReserveName(LogsName, p, true)
@@ -89,4 +100,39 @@ func TestNameIsReservedUntilItsPartitionIsDeleted(t *testing.T) {
 	reserve(lower, true)
 	release(lower)
 	reserve(lower, false)
+}
+
+func TestTopicNamedLikeAnAliasGetsAnAlias(t *testing.T) {
+	d := dirAt(t, probedFS{vfs.OS()}, t.TempDir())
+	_, upperErr := d.ReserveName(LogsName, partitionOf("Orders", "1"), true)
+	alias, lowerErr := d.ReserveName(LogsName, partitionOf("orders", "a"), true)
+	if upperErr != nil || lowerErr != nil {
+		t.Fatal(upperErr, lowerErr)
+	}
+	for _, name := range []string{alias.Topic, strings.ToUpper(alias.Topic)} {
+		stored, err := dirAt(t, vfs.OS(), d.Path).ReserveName(LogsName, partitionOf(name, "3"), true)
+		if err != nil || strings.EqualFold(stored.Topic, alias.Topic) {
+			t.Errorf("%s is stored as %s: %v", name, stored, err)
+		}
+	}
+}
+
+func TestExistingPartitionsOfAnotherStoreKeepTheirNames(t *testing.T) {
+	d := dirAt(t, probedFS{vfs.OS()}, t.TempDir())
+	for _, p := range []storage.Partition{partitionOf("Orders", "1"), partitionOf("orders", "2")} {
+		if stored, err := d.ReserveName("database", p, false); stored != p || err != nil {
+			t.Errorf("%s is stored as %s: %v", p, stored, err)
+		}
+	}
+}
+
+func TestUnrelatedFileNamedAliasesIsIgnored(t *testing.T) {
+	path := t.TempDir()
+	if err := os.WriteFile(filepath.Join(path, aliasesName), []byte("root: admin"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p := partitionOf("orders", "1")
+	if stored, err := dirAt(t, vfs.OS(), path).ReserveName(LogsName, p, true); stored != p || err != nil {
+		t.Errorf("it is stored as %s: %v", stored, err)
+	}
 }

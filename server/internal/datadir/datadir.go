@@ -6,6 +6,7 @@ package datadir
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -101,7 +102,7 @@ func Open(ctx context.Context, fsys vfs.FS, path string, brokerID int, waiting f
 	}
 	d := &Dir{FS: fsys, Path: abs, BrokerID: brokerID, anyNumber: brokerID == AnyBroker, lock: lock}
 	if err = d.identify(); err == nil {
-		err = writePID(lock, lockPath)
+		err = cmp.Or(d.readAliases(), writePID(lock, lockPath))
 	}
 	if err != nil {
 		if errors.Is(err, errForeign) && !hadLock {

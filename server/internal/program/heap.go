@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
+	"github.com/trunkline-mq/trunkline/server/internal/program/startgc"
 )
 
 const (
@@ -105,6 +106,7 @@ func paceCollector(ctx context.Context) {
 		metrics.Read(samples)
 		wanted := gcPercent(samples[0].Value.Uint64()-before, samples[1].Value.Uint64())
 		if wanted != present {
+			startgc.End()
 			debug.SetGCPercent(wanted)
 			present = wanted
 		}

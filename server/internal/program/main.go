@@ -34,8 +34,8 @@ const (
 // version is the version of the program and of its plugins.
 var version = buildinfo.Version("")
 
-// startTime is longer than a usual start, and ends before paceCollector first sets the pace.
-const startTime = heapTick / 4
+// startTime is longer than a usual start.
+const startTime = 250 * time.Millisecond
 
 // Main runs the program and ends the process. The linker may have set a version.
 func Main(linked string) {

@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 
 	"github.com/trunkline-mq/trunkline/server/internal/program/server"
@@ -50,6 +51,22 @@ func addressOf(l net.Listener) string {
 // readyFile is the value of --ready-file: a path, "-" for standard output, or "" for none.
 type readyFile string
 
+// followLink returns the file to which a link points. The links below /dev and /proc stand for open descriptors.
+func (f readyFile) followLink() readyFile {
+	path := string(f)
+	if f == "" || f == "-" || strings.HasPrefix(path, "/dev/") || strings.HasPrefix(path, "/proc/") {
+		return f
+	}
+	target, err := os.Readlink(path)
+	if err != nil {
+		return f
+	}
+	if !filepath.IsAbs(target) {
+		target = filepath.Join(filepath.Dir(path), target)
+	}
+	return readyFile(target)
+}
+
 // isOwn reports whether the server may replace and remove the file, unlike a pipe or a link such as /dev/stdout.
 func (f readyFile) isOwn() bool {
 	if f == "" || f == "-" {
@@ -59,7 +76,7 @@ func (f readyFile) isOwn() bool {
 	return err != nil || info.Mode().IsRegular()
 }
 
-// remove removes the report of this or an earlier server. It refuses a file with other content.
+// remove removes the report of this server, or of one that has ended. It refuses a file with other content.
 func (f readyFile) remove() error {
 	if !f.isOwn() {
 		return nil
@@ -72,9 +89,12 @@ func (f readyFile) remove() error {
 		return f.explain(err)
 	}
 	var earlier readyReport
-	isReport := json.Unmarshal(text, &earlier) == nil && earlier.PID != 0 && earlier.Client != ""
+	isReport := json.Unmarshal(text, &earlier) == nil && earlier.PID > 0 && earlier.Client != ""
 	if len(text) > 0 && !isReport {
 		return f.explain(errors.New("the file exists and has other content"))
+	}
+	if isReport && earlier.PID != os.Getpid() && !errors.Is(syscall.Kill(earlier.PID, 0), syscall.ESRCH) {
+		return nil
 	}
 	return f.explain(os.Remove(string(f)))
 }

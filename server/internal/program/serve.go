@@ -46,7 +46,7 @@ func (p *program) serve() error {
 	}
 	signal.Notify(p.stops, syscall.SIGTERM, syscall.SIGINT, syscall.SIGUSR2)
 	defer signal.Stop(p.stops)
-	ready := readyFile(p.cfg.ReadyFile)
+	ready := readyFile(p.cfg.ReadyFile).followLink()
 	if err := ready.remove(); err != nil {
 		return err
 	}

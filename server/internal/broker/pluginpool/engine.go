@@ -2,7 +2,9 @@ package pluginpool
 
 import (
 	"context"
+	"errors"
 	"path/filepath"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -91,9 +93,12 @@ type storeNames struct {
 
 // reserve returns the name under which to open a partition. The caller calls done after the open.
 func (n storeNames) reserve(part storage.Partition, o logdir.OpenOptions) (stored storage.Partition, done func(), err error) {
-	stored, err = n.data.ReserveName(n.folder, part, o.Create)
+	stored, err = n.data.ReserveName(n.folder, part, o.Create || o.Adopt)
 	if err != nil || stored == part || !o.Adopt {
 		return stored, func() {}, err
+	}
+	if !strings.HasPrefix(stored.Topic, part.Topic) { // the store would miss the topic's entry in Kafka's checkpoint
+		return stored, nil, errors.New("its name is too long for an alias, and differs only in case from another topic's; adopt it under a shorter name")
 	}
 	done, err = n.data.OfferAs(part, stored)
 	return stored, done, err

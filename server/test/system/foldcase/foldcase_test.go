@@ -110,6 +110,22 @@ func TestAdoptionKeepsTopicThatDiffersInCase(t *testing.T) {
 	existing.Check(t, s, 2)
 }
 
+func TestAdoptionUnderAliasKeepsKafkasLogStart(t *testing.T) {
+	source := harness.Start(t)
+	ask(t, source, "SEND orders deleted")
+	ask(t, source, "SEND orders kept")
+	source.Term()
+	s := harness.StartOn(t, filepath.Join(mount(t), "data"))
+	ask(t, s, "SEND Orders other")
+	adopt := filepath.Join(s.Data, "adopt")
+	must(t, os.CopyFS(filepath.Join(adopt, "orders-0"), os.DirFS(filepath.Join(source.Data, "logs", "orders-0"))))
+	must(t, os.WriteFile(filepath.Join(adopt, "log-start-offset-checkpoint"), []byte("0\n1\norders 0 1\n"), 0o600))
+	ask(t, s, "TOPIC CREATE orders adopt=true")
+	if got := s.Dial().Ask("GET orders/0@earliest"); !strings.HasPrefix(got, "MSG orders/0@1 ") {
+		t.Errorf("the first record is %q, want offset 1", got)
+	}
+}
+
 // placed is a test whose temporary directories are below a given one.
 type placed struct {
 	*testing.T
