@@ -138,7 +138,7 @@ func (a *Shell) copyFrom(from, to string) (d *logDir, target string, err error) 
 	case err != nil:
 		return nil, "", err
 	case len(entries) > 0:
-		return nil, "", fmt.Errorf("%s is not empty: it has %s; name a new directory, or empty it", to, entries[0].Name())
+		return nil, "", fmt.Errorf("%s is not empty: it has %s; name a new or empty directory", to, entries[0].Name())
 	}
 	return d, to, nil
 }

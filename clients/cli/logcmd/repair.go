@@ -25,8 +25,8 @@ func (a *Shell) logRepairCommand() *cobra.Command {
 		Short: "Copy the valid records of a corrupt partition to a new directory",
 		Long: "Copy all valid records of a partition's directory to a new one, with their offsets. Ranges of offsets whose\n" +
 			"records are lost stay empty and are printed. The corrupt directory is not changed.\n\n" +
-			"A server moves a corrupt partition to quarantine/ in its data directory. If you repair it to\n" +
-			"logs/<topic>-<partition> there, the running server uses it within half a minute.",
+			"A server moves a corrupt partition to quarantine/ in its data directory. Its error QUARANTINED has the\n" +
+			"command that repairs it to its place in logs/. The running server then uses it within half a minute.",
 		Example: "  cd trunkline-data && trunkline log repair quarantine/orders-0.5f4c… --to logs/orders-0",
 		Args:    a.Args(1, 1), DisableFlagsInUseLine: true,
 	}

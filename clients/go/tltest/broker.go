@@ -2,6 +2,7 @@ package tltest
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -47,17 +48,27 @@ type process struct {
 	cmd       *exec.Cmd
 	logOffset int // size of the log before this run
 	ready     chan struct{}
-	setReady  func() // closes ready once
+	output    []byte // standard output until ready is closed
 	exited    chan struct{}
 	waiter    sync.WaitGroup
 }
 
 // Write receives the standard output, where the first line reports that the broker accepts clients.
 func (p *process) Write(output []byte) (int, error) {
+	if isClosed(p.ready) {
+		return len(output), nil
+	}
+	p.output = append(p.output, output...)
 	if bytes.ContainsRune(output, '\n') {
-		p.setReady()
+		close(p.ready)
 	}
 	return len(output), nil
+}
+
+// usesTLS reports whether a process that is ready has a certificate.
+func (p *process) usesTLS() bool {
+	var report struct{ TLS bool }
+	return json.NewDecoder(bytes.NewReader(p.output)).Decode(&report) == nil && report.TLS
 }
 
 func isClosed(c <-chan struct{}) bool {
@@ -114,12 +125,15 @@ func (b *Broker) name() string {
 	return fmt.Sprintf("broker %d", b.ID)
 }
 
-// command returns the broker's command. The last value of a flag applies, so the test's flags come first.
+// ownFlags are the flags that command sets.
+var ownFlags = []string{"-c", "--config", "--data", "--ready-file", "--listen", "--kafka", "--http", "--voters"}
+
 func (b *Broker) command() *exec.Cmd {
 	s := b.server
+	_, httpAddress, _ := strings.Cut(b.HTTP, "://")
 	cmd := exec.Command(s.program.path, s.options.flags...)
 	cmd.Args = append(cmd.Args, "--config", s.configFile(), "--data", b.data, "--ready-file", "-",
-		"--listen", b.Address, "--kafka", b.Kafka[0], "--http", strings.TrimPrefix(b.HTTP, "http://"))
+		"--listen", b.Address, "--kafka", b.Kafka[0], "--http", httpAddress)
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(variable string) bool { return strings.HasPrefix(variable, "TRUNKLINE_") })
 	if s.options.brokers == 1 {
 		cmd.Args = append(cmd.Args, "--ephemeral")
@@ -142,7 +156,6 @@ func (b *Broker) launch() error {
 	}
 	defer log.Close()
 	p := &process{cmd: b.command(), logOffset: len(b.Log()), ready: make(chan struct{}), exited: make(chan struct{})}
-	p.setReady = sync.OnceFunc(func() { close(p.ready) })
 	p.cmd.Stdout = p
 	p.cmd.Stderr = log
 	p.cmd.WaitDelay = time.Second // a child of the broker may have inherited its standard output

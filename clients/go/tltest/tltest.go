@@ -46,20 +46,34 @@ type options struct {
 	brokers int
 	program string
 	flags   []string
-	config  string
+	configs []string
 }
 
 // WithCluster starts three brokers, which are also the cluster's voters. They write with fsync, unlike a single server,
 // which runs with --ephemeral.
 func WithCluster() Option { return func(o *options) { o.brokers = clusterSize } }
 
-// WithFlags adds command-line flags for each broker. They cannot change the addresses or the data directory.
+// WithFlags adds command-line flags for each broker. Start refuses flags for its addresses, files and directories.
 func WithFlags(flags ...string) Option {
 	return func(o *options) { o.flags = append(o.flags, flags...) }
 }
 
-// WithConfig sets the content of each broker's configuration file, in YAML.
-func WithConfig(yaml string) Option { return func(o *options) { o.config = yaml } }
+// WithConfig sets the content of each broker's configuration file, in YAML. Give it at most once. The addresses and the
+// data directory that Start chooses override the file.
+func WithConfig(yaml string) Option { return func(o *options) { o.configs = append(o.configs, yaml) } }
+
+// check refuses options that would have no effect.
+func (o options) check() error {
+	if len(o.configs) > 1 {
+		return errors.New("WithConfig is given more than once; join the texts into one")
+	}
+	for _, flag := range o.flags {
+		if name, _, _ := strings.Cut(flag, "="); slices.Contains(ownFlags, name) {
+			return fmt.Errorf("WithFlags has %s, which Start sets itself; leave it out", name)
+		}
+	}
+	return nil
+}
 
 // WithProgram names the trunkline-server to run, as a path or as a name on the PATH.
 func WithProgram(name string) Option { return func(o *options) { o.program = name } }
@@ -71,7 +85,7 @@ type Addresses struct {
 	Address string
 	// Kafka has each broker's HOST:PORT for Kafka clients.
 	Kafka []string
-	// HTTP is the URL of the HTTP port, http://HOST:PORT. For a cluster, it is the URL of broker 1.
+	// HTTP is the URL of the HTTP port, http://HOST:PORT, or https with TLS. For a cluster, it is the URL of broker 1.
 	HTTP string
 }
 
@@ -98,6 +112,7 @@ func Start(t testing.TB, opts ...Option) *Server {
 	for _, apply := range opts {
 		apply(&s.options)
 	}
+	s.check(s.options.check())
 	var err error
 	s.program, err = findProgram(s.options.program)
 	s.check(err)
@@ -107,10 +122,21 @@ func Start(t testing.TB, opts ...Option) *Server {
 		err := s.start(s.brokers)
 		if !errors.Is(err, errPortTaken) || attempt == startAttempts {
 			s.check(err)
+			s.noteTLS()
 			return s
 		}
 		s.check(s.release()) // the voters have stored their addresses, so the next attempt needs new directories
 	}
+}
+
+// noteTLS changes the URLs of a server that has started with a certificate.
+func (s *Server) noteTLS() {
+	for _, b := range s.brokers {
+		if b.process.usesTLS() {
+			b.HTTP = strings.Replace(b.HTTP, "http:", "https:", 1)
+		}
+	}
+	s.HTTP = s.brokers[0].HTTP
 }
 
 // Broker returns the broker with an ID from 1 to 3, such as the leader of a partition. A single server is broker 1.
@@ -163,7 +189,7 @@ func (s *Server) prepare() (err error) {
 	}
 	s.Address = strings.Join(all, ",")
 	s.HTTP = s.brokers[0].HTTP
-	return os.WriteFile(s.configFile(), []byte(s.options.config), 0o600)
+	return os.WriteFile(s.configFile(), []byte(strings.Join(s.options.configs, "")), 0o600)
 }
 
 func (s *Server) configFile() string { return filepath.Join(s.sandbox.dir, "trunkline.yaml") }

@@ -99,7 +99,7 @@ func TestPackageImportsOnlyTheStandardLibrary(t *testing.T) {
 func TestServerKeepsAddressesAndRecordsAcrossRestarts(t *testing.T) {
 	t.Setenv("TRUNKLINE_LIMITS_PAYLOAD", "invalid")
 	t.Setenv("TRUNKLINE_CONFIG", "missing.yaml")
-	server := Start(t, realServer(), WithConfig("limits: {payload: 2KiB}"), WithFlags("--listen", "127.0.0.1:1"))
+	server := Start(t, realServer(), WithConfig("limits: {payload: 2KiB}"))
 	for offset, stop := range []func(){server.Stop, server.Kill, server.Broker(1).Stop} {
 		client, err := trunkline.Dial(t.Context(), server.Address)
 		must(t, err)
@@ -179,5 +179,24 @@ func TestStartRetriesIfPortIsTakenAndLeavesNothing(t *testing.T) {
 	}
 	if _, err := os.Stat(dir); err == nil || !isClosed(last.exited) {
 		t.Errorf("%s or the process remains", dir)
+	}
+}
+
+func TestOptionsWithoutEffectAreRefused(t *testing.T) {
+	for want, o := range map[string]options{
+		"more than once": {configs: []string{"a: 1", "b: 2"}},
+		"has --data":     {flags: []string{"--data", "x"}},
+		"has --http":     {flags: []string{"--nats", "--http=-"}},
+	} {
+		if err := o.check(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%+v: got %v, want %q", o, err, want)
+		}
+	}
+}
+
+func TestURLFollowsTLS(t *testing.T) {
+	server := Start(t, script(t, `echo '{"tls":true}'; exec sleep 600`))
+	if !strings.HasPrefix(server.HTTP, "https://127.0.0.1:") {
+		t.Errorf("the URL is %s", server.HTTP)
 	}
 }

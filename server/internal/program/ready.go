@@ -25,6 +25,7 @@ type readyReport struct {
 	Kafka     string   `json:"kafka,omitempty"`
 	KafkaAll  []string `json:"kafka_all,omitempty"` // only if there are several
 	WebSocket string   `json:"websocket,omitempty"`
+	TLS       bool     `json:"tls,omitempty"`
 	Data      string   `json:"data"`
 }
 

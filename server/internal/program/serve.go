@@ -85,7 +85,9 @@ func (p *program) serve() error {
 	case err != nil:
 		return err
 	case !interrupted:
-		err = ready.write(newReadyReport(ports, s.DataPath()), os.Stdout)
+		report := newReadyReport(ports, s.DataPath())
+		report.TLS = p.cfg.TLS.CertFile != ""
+		err = ready.write(report, os.Stdout)
 		if err != nil {
 			break
 		}

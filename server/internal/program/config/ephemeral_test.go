@@ -35,7 +35,7 @@ func TestEphemeralChangesOnlyDefaults(t *testing.T) {
 				t.Error(err)
 			case c.TemporaryData != (tc.wantData == ""), !c.TemporaryData && c.Data != tc.wantData:
 				t.Errorf("data is %s, temporary: %t", c.Data, c.TemporaryData)
-			case c.Storage.Reserve != 0 || c.Storage.Journal != 0:
+			case c.Storage.Reserve != 256<<10 || c.Storage.Journal != 0:
 				t.Errorf("the server takes space in advance: %+v", c.Storage)
 			}
 		})

@@ -73,7 +73,7 @@ func (s *Server) endHTTP() {
 	if s.http == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), s.timeForClients(time.Second))
 	defer cancel()
 	if err := s.http.Shutdown(ctx); err != nil {
 		s.log.Warn("HTTP connections were closed", "err", err)

@@ -187,9 +187,20 @@ func (s *Server) handOver(ctx context.Context) {
 // drainTime is how long clients may take to read their answers when the server closes.
 const drainTime = 5 * time.Second
 
+// ephemeralDrainTime replaces the waits for clients in a server for tests, whose clients have often stopped reading.
+const ephemeralDrainTime = 10 * time.Millisecond
+
+// timeForClients returns how long a server that closes waits for its clients.
+func (s *Server) timeForClients(usual time.Duration) time.Duration {
+	if s.opt.Config.Ephemeral {
+		return ephemeralDrainTime
+	}
+	return usual
+}
+
 // drain closes the ports for clients, and ends each connection after its pending answers.
 func (s *Server) drain(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, drainTime)
+	ctx, cancel := context.WithTimeout(ctx, s.timeForClients(drainTime))
 	defer cancel()
 	var tasks sync.WaitGroup
 	tasks.Go(s.broker.EndChanges) // clients may wait for them

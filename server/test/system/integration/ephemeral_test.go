@@ -106,3 +106,21 @@ func TestEphemeralServerReportsAddressesSyncsNothingAndLeavesNothing(t *testing.
 		}
 	}
 }
+
+func TestEphemeralServerRestartsOnFullDisk(t *testing.T) {
+	t.Parallel()
+	testenv.Root(t)
+	disk := t.TempDir()
+	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=4m"); err != nil {
+		harness.Missing(t, "mount: %v", err)
+	}
+	t.Cleanup(func() { _ = syscall.Unmount(disk, syscall.MNT_DETACH) })
+	s := harness.StartOn(t, filepath.Join(disk, "data"), "--ephemeral", "--metadata", "embedded")
+	scenario.Ask(t, s, "SEND orders first", "+OK orders/0@0 page")
+	if os.WriteFile(filepath.Join(disk, "ballast"), make([]byte, 4<<20), 0o600) == nil {
+		t.Fatal("the disk is not full")
+	}
+	s.Kill()
+	s.Restart()
+	scenario.AwaitAnswer(t, s, "GET orders/0@0", "MSG orders/0@0")
+}
