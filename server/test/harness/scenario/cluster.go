@@ -50,7 +50,7 @@ func AddLeader(t *testing.T, c *testcluster.Cluster) (first, second *testcluster
 }
 
 // Must ends the test after an error.
-func Must(t *testing.T, err error) {
+func Must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
