@@ -88,7 +88,6 @@ func (p *program) run(ctx context.Context, send func(event)) event {
 	}
 	defer file.Close()
 	cmd := exec.CommandContext(ctx, p.argv[0], p.argv[1:]...)
-	platform.EndWithParent(cmd)
 	cmd.Env = append(os.Environ(), p.env...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = stopPatience
@@ -102,7 +101,7 @@ func (p *program) run(ctx context.Context, send func(event)) event {
 		}
 	}
 	cmd.Stdout, cmd.Stderr = out, out
-	err = cmd.Run()
+	err = platform.RunChild(cmd)
 	reason := "exit status 0"
 	if err != nil {
 		reason = err.Error()

@@ -1,3 +1,5 @@
+//go:build !portable
+
 package platform
 
 import (
@@ -5,9 +7,9 @@ import (
 	"syscall"
 )
 
-// EndWithParent makes the kernel kill the child when the thread that has started it ends, and so when this process
-// does. Start it from a locked thread. The child is in a process group of its own, which a terminal's Ctrl-C does not
-// reach.
-func EndWithParent(cmd *exec.Cmd) {
+// RunChild runs a child that the kernel kills when the calling thread ends, and so when this process does. Call it from
+// a locked thread. The child is in a process group of its own, which a terminal's Ctrl-C does not reach.
+func RunChild(cmd *exec.Cmd) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
+	return cmd.Run()
 }

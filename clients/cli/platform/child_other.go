@@ -1,8 +1,8 @@
-//go:build !linux
+//go:build !linux && !darwin
 
 package platform
 
 import "os/exec"
 
-// EndWithParent does nothing. Only Linux ends children with their parent.
-func EndWithParent(*exec.Cmd) {}
+// RunChild runs a child, which can outlive this process.
+func RunChild(cmd *exec.Cmd) error { return cmd.Run() }
