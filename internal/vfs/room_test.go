@@ -5,8 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
@@ -28,7 +27,11 @@ func TestRoom(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	if err := room.Allocate(f, 1<<20); err != nil {
+	err = room.Allocate(f, 1<<20)
+	if sys.Portable && vfs.IsUnsupported(err) {
+		return
+	}
+	if err != nil {
 		t.Fatal(err)
 	}
 	if info, err := f.Stat(); err != nil || info.Size != 1<<20 {
@@ -37,7 +40,7 @@ func TestRoom(t *testing.T) {
 }
 
 func TestMemoryIsNotWrittenInPlace(t *testing.T) {
-	fd, err := unix.MemfdCreate("f", unix.MFD_CLOEXEC)
+	fd, err := sys.MemoryFile("f")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,6 +52,9 @@ func TestMemoryIsNotWrittenInPlace(t *testing.T) {
 }
 
 func TestMemoryIsVolatile(t *testing.T) {
+	if sys.Portable {
+		t.Skip("the portable build does not recognise a tmpfs")
+	}
 	const shm = "/dev/shm"
 	if _, err := os.Stat(shm); err != nil {
 		t.Skip("no tmpfs to look at: " + shm + " is not there")

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/internal/testenv"
 )
 
@@ -120,7 +121,7 @@ func (d *Disk) Fill(left int64) (free func()) {
 	var st unix.Statfs_t
 	err = unix.Fstatfs(int(f.Fd()), &st)
 	if err == nil {
-		err = unix.Fallocate(int(f.Fd()), 0, 0, int64(st.Bavail)*st.Bsize-left)
+		err = sys.Allocate(int(f.Fd()), 0, int64(st.Bavail)*int64(st.Bsize)-left)
 	}
 	if errors.Is(err, unix.ENOSPC) { // another process has taken a part of the space
 		err = nil
@@ -163,6 +164,9 @@ func (d *Disk) Snapshot() *Disk {
 // Freeze stops every thread of the server and of its plugins, the server first, so that it starts no other, and waits
 // until all of them stand still: a call into the kernel that is under way is finished before.
 func (s *Server) Freeze() (thaw func()) {
+	if sys.Portable {
+		s.t.Skip("the plugins of a stopped server can only be found in /proc")
+	}
 	stop := func(pid int) {
 		if err := testenv.Signal(pid, syscall.SIGSTOP); err != nil && !errors.Is(err, syscall.ESRCH) { // it may have ended
 			s.t.Fatal(err)
@@ -206,5 +210,5 @@ func (s *Server) DelaySyncs(delay time.Duration) (restore func()) {
 // OverwritesInPlace reports whether a path is on ext4 or XFS, where a server uses its journal.
 func OverwritesInPlace(path string) bool {
 	var st unix.Statfs_t
-	return unix.Statfs(path, &st) == nil && (st.Type == unix.EXT4_SUPER_MAGIC || st.Type == unix.XFS_SUPER_MAGIC)
+	return unix.Statfs(path, &st) == nil && sys.OverwritesInPlace(&st)
 }

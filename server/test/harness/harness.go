@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/tls"
+	"encoding/json"
 	"fmt"
 	"net"
 	"os"
@@ -21,6 +22,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
@@ -65,6 +67,9 @@ func buildAndRun(m *testing.M, tags []string) int {
 		return 1
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
+	if sys.Portable {
+		tags = append(tags, "portable")
+	}
 	args := []string{"build", "-o", dir + "/", "-tags", strings.Join(tags, ","), "-ldflags", "-s -X main.version=dev"}
 	if raceDetector {
 		args = append(args, "-race")
@@ -261,8 +266,11 @@ func (s *Server) Kill() {
 	}
 }
 
-// Alive reports whether a process runs. One that is dead and not yet reaped does not.
+// Alive reports whether a process runs. One that is dead and not yet reaped does not, except in the portable build.
 func Alive(pid int) bool {
+	if sys.Portable {
+		return syscall.Kill(pid, 0) == nil
+	}
 	state, _, ok := procStat(pid)
 	return ok && state != "Z" && state != "X"
 }
@@ -329,6 +337,14 @@ func (s *Server) KillPlugin(kind, name string, signal syscall.Signal) {
 }
 
 func (s *Server) eachPlugin(f func(kind, name string, pid int)) {
+	if sys.Portable {
+		for _, p := range s.listPlugins() {
+			if p.PID != 0 && Alive(p.PID) {
+				f(p.Kind, p.Name, p.PID)
+			}
+		}
+		return
+	}
 	entries, _ := os.ReadDir("/proc")
 	for _, e := range entries {
 		pid, err := strconv.Atoi(e.Name())
@@ -347,6 +363,33 @@ func (s *Server) eachPlugin(f func(kind, name string, pid int)) {
 			f(args[2], args[3], pid)
 		}
 	}
+}
+
+// listedPlugin is an entry of PLUGIN LIST.
+type listedPlugin struct {
+	Kind, Name string
+	PID        int
+}
+
+// listPlugins returns the response to PLUGIN LIST. It returns nil if the server has exited, does not respond or needs a login.
+func (s *Server) listPlugins() []listedPlugin {
+	if !Alive(s.PID()) { // another server may have the port by now
+		return nil
+	}
+	nc, err := s.Connect()
+	if err != nil {
+		return nil
+	}
+	defer func() { _ = nc.Close() }()
+	_ = nc.SetDeadline(time.Now().Add(Patience))
+	_, _ = fmt.Fprint(nc, "PLUGIN LIST\nQUIT\n") // after an error, no response follows
+	for lines := bufio.NewScanner(nc); lines.Scan(); {
+		var list struct{ Plugins []listedPlugin }
+		if json.Unmarshal(lines.Bytes(), &list) == nil {
+			return list.Plugins
+		}
+	}
+	return nil
 }
 
 // hasStarted reports whether a process is a child of the server, or of one of its plugins.

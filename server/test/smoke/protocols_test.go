@@ -86,11 +86,11 @@ func dialKafka(t *testing.T, broker *testcluster.Broker, options ...kgo.Opt) *kg
 	return client
 }
 
-func readKafka(t *testing.T, broker *testcluster.Broker, count int) (values []string) {
+func readKafka(t *testing.T, broker *testcluster.Broker, count int, options ...kgo.Opt) (values []string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
 	defer cancel()
-	client := dialKafka(t, broker, kgo.ConsumeTopics("orders"))
+	client := dialKafka(t, broker, append(options, kgo.ConsumeTopics("orders"))...)
 	for len(values) < count {
 		fetches := client.PollFetches(ctx)
 		scenario.Must(t, fetches.Err())

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -126,7 +127,7 @@ func (b *Broker) launch(t testing.TB) {
 	t.Helper()
 	b.cmd = b.Java.Command(context.Background(), "kafka.Kafka", b.config)
 	b.cmd.Stdout, b.cmd.Stderr = &b.output, &b.output
-	b.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	b.cmd.SysProcAttr = sys.EndWithThread()
 	if err := b.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
@@ -113,10 +114,10 @@ func (s *Server) Restart() {
 
 func (s *Server) spawn() {
 	s.t.Helper()
-	s.cmd = exec.Command("/proc/self/exe", "-test.run=^$")
+	s.cmd = exec.Command(sys.Executable(), "-test.run=^$")
 	s.cmd.Env = append(os.Environ(), dirEnv+"="+s.dir, portEnv+"="+s.port, userEnv+"="+s.User, configEnv+"="+s.config)
 	s.cmd.Stderr = os.Stderr
-	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	s.cmd.SysProcAttr = sys.EndWithThread()
 	if err := s.cmd.Start(); err != nil {
 		s.t.Fatal(err)
 	}

@@ -10,8 +10,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkad"
 )
@@ -72,7 +72,7 @@ func (r *Run) startProcess(cmd *exec.Cmd) sendFunc {
 	output, err := cmd.StdoutPipe()
 	r.require(err)
 	cmd.Stderr = cmd.Stdout
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = sys.EndWithThread()
 	r.require(cmd.Start())
 	r.tasks.Go(func() {
 		for lines := bufio.NewScanner(output); lines.Scan(); {

@@ -1,3 +1,5 @@
+//go:build unix
+
 package testenv
 
 import (
@@ -10,7 +12,7 @@ import (
 )
 
 // Signal sends a signal to a process. After SIGSTOP it waits until the process has stopped, because its threads run on
-// until one of them has been scheduled to take the signal.
+// until one of them has been scheduled to take the signal. Without /proc, it does not wait.
 func Signal(pid int, signal syscall.Signal) error {
 	err := syscall.Kill(pid, signal)
 	for end := time.Now().Add(time.Minute); err == nil && signal == syscall.SIGSTOP && runs(pid); <-time.After(time.Millisecond) {
