@@ -1,6 +1,6 @@
 # The linters of each language.
 
-.PHONY: lint-go lint-python lint-javascript lint-workflows
+.PHONY: lint-go lint-macos lint-python lint-javascript lint-workflows
 
 lint-go: go-tools ## check formatting, go vet, staticcheck and the house rules
 	@unformatted="$$(gofmt -l clients internal packaging plugins protocol server)"; \
@@ -8,6 +8,11 @@ lint-go: go-tools ## check formatting, go vet, staticcheck and the house rules
 	$(TOOL_GC) $(GO) vet ./...
 	$(TOOL_GC) GOMEMLIMIT=3GiB $(TESTEXEC) $(STATICCHECK_PROGRAM) ./...
 	$(GO) test -vet=off -count=1 ./server/internal/lint
+
+lint-macos: export GOOS := darwin
+lint-macos: export GOARCH := arm64
+lint-macos: ## run go vet for macOS on the programs and the first tier of tests
+	$(TOOL_GC) $(GO) vet ./server ./clients/cli $(FIRST_TIER)
 
 # example prints the block of a guide that has the kind and the name $(1), without the indentation of its step.
 example = awk -v title="$(1)" '/^ *```/ { at = index($$0, "`"); shown = substr($$0, at + 3) == title; next } \

@@ -1,6 +1,7 @@
 # The tiers of tests, which CONTRIBUTING.md describes.
 
-.PHONY: test-programs race-programs test-sim test-paused test-system test-combined test-long test-race test-release test-all test-cluster
+.PHONY: test-programs race-programs test-sim test-paused test-system test-combined test-long test-race test-release test-all test-cluster \
+	test-portable
 
 # The folder of a test decides its tier. The first tier has all folders that these five lists do not name.
 SIM      := $(patsubst %,server/internal/%/simtest,broker coordinator log/tier replication service service/sourcing) \
@@ -29,11 +30,14 @@ TOOLEXEC  ?=
 PAUSEGAP  ?= 400ms
 
 # Tests and benchmarks need a disk, because the server acknowledges records in a tmpfs as "memory". Many distributions mount
-# a tmpfs on /tmp. t.TempDir prefers GOTMPDIR to TMPDIR.
+# a tmpfs on /tmp. t.TempDir prefers GOTMPDIR to TMPDIR. Only Linux reads these lines, because macOS has another stat, and
+# make 3.81, which cannot combine override with export.
 DISK_TARGETS := test test-% chaos chaos-% bench bench-%
+ifeq ($(shell uname),Linux)
 ifneq ($(filter tmpfs ramfs,$(shell stat -f -c %T '$(or $(TMPDIR),/tmp)' '$(GOTMPDIR)' 2>/dev/null)),)
 $(DISK_TARGETS): override export TMPDIR := /var/tmp
 $(DISK_TARGETS): override export GOTMPDIR := /var/tmp
+endif
 endif
 
 # programs builds the programs for all tests into the directory $(1), with the build flags $(2). Without symbol tables (-s),
@@ -52,7 +56,8 @@ go-test = TRUNKLINE_TEST_REQUIRE=1 TRUNKLINE_TEST_BIN='$(CURDIR)/$(1)' \
 CACHED_TARGETS := test test-sim
 
 # GOFLAGS reaches the builds that tests start, so that all share one build cache.
-PLAIN_TARGETS := go-tools lint-go test test-sim test-system test-combined test-long test-release test-cluster test-programs
+PLAIN_TARGETS := go-tools lint-go lint-macos test test-sim test-system test-combined test-long test-release test-cluster test-programs \
+	test-portable
 TEST_GOFLAGS  := $(shell $(GO) env GOFLAGS) $(COMPILE_FLAGS) -ldflags=-s
 $(PLAIN_TARGETS) test-race race-programs: export GOFLAGS := $(TEST_GOFLAGS)
 $(PLAIN_TARGETS): export CGO_ENABLED := 0
@@ -69,6 +74,13 @@ race-programs:
 
 test-sim: test-programs ## of the second tier: whole brokers inside the tests, plugins and other slow packages; needs only Go, make and git
 	$(call go-test,bin/test,-parallel 4 $(call packages,$(SIM),$(SYSTEM)))
+
+# PORTABLE='$(FIRST_TIER)' is the closest thing to make test on a Mac.
+PORTABLE ?= ./internal/sys ./internal/vfs ./server/test/smoke
+test-portable: override TESTEXEC += $(CURDIR)/mk/without-proc
+test-portable: ## of the second tier: the smoke tests with the code for macOS, while /proc is hidden; needs Linux and root
+	$(call programs,bin/test-portable,-tags portable)
+	$(call go-test,bin/test-portable,-tags portable -parallel 4 $(PORTABLE))
 
 # PAUSEGAP is the mean time between two pauses. To examine one test: PAUSEGAP=5ms TESTFLAGS='-run Name -count 20'.
 test-paused: bin/tools/paused ## test and test-sim, while their processes are repeatedly stopped for 400 ms; needs Linux
@@ -100,7 +112,7 @@ test-release: test-tools test-programs ## the third tier: real Kafka, Chromium, 
 	$(call go-test,bin/test,./server/test/system/standby -run UnderLoadAndKills -switchovers 10)
 
 test-all: ## all three tiers; as root on Debian it installs what it needs
-	$(MAKE) -j1 -k --no-print-directory test test-sim test-system test-combined test-race test-release
+	$(MAKE) -j1 -k --no-print-directory test test-sim test-portable test-system test-combined test-race test-release
 
 test-cluster: test-programs ## the tests of clusters and replication; needs Java, ZooKeeper, etcd and python3-grpcio
 	$(call go-test,bin/test,-parallel 3 $(addprefix ./server/test/system/,cluster replication zookeeper etcd quorum) ./server/test/cluster \

@@ -1,4 +1,4 @@
-# Runs the linters and the first two tiers of tests.
+# Runs the linters and the first two tiers of tests on Linux, and the first tier on macOS.
 name: CI
 
 on:
@@ -28,3 +28,16 @@ jobs:
         with:
           go-version: 1.26.x
       - run: .ci/run
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: 1.26.x
+      # This is Apple's make, which is GNU make 3.81.
+      - run: /usr/bin/make build test TESTFLAGS=-count=1
