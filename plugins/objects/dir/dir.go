@@ -57,6 +57,15 @@ func isAbsent(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
+// isFolder reports whether unlink has failed because the file is a directory, for which macOS returns EPERM.
+func isFolder(err error, file string) bool {
+	if errors.Is(err, syscall.EPERM) {
+		info, err := os.Lstat(file)
+		return err == nil && info.IsDir()
+	}
+	return errors.Is(err, syscall.EISDIR)
+}
+
 // explain names the cause of an error that has changed nothing.
 func (s *Store) explain(err error) error {
 	switch {
@@ -125,7 +134,7 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 		return s.explain(err)
 	}
 	defer unlock()
-	if err := syscall.Unlink(s.path(key)); err != nil && !isAbsent(err) && !errors.Is(err, syscall.EISDIR) {
+	if err := syscall.Unlink(s.path(key)); err != nil && !isAbsent(err) && !isFolder(err, s.path(key)) {
 		return s.explain(fmt.Errorf("remove %s: %w", s.path(key), err))
 	}
 	s.removeEmpty(path.Dir(key))
