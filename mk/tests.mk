@@ -76,7 +76,7 @@ test-sim: test-programs ## of the second tier: whole brokers inside the tests, p
 	$(call go-test,bin/test,-parallel 4 $(call packages,$(SIM),$(SYSTEM)))
 
 # PORTABLE='$(FIRST_TIER)' is the closest thing to make test on a Mac.
-PORTABLE ?= ./internal/sys ./internal/vfs ./server/test/smoke
+PORTABLE ?= ./internal/sys ./internal/vfs ./plugins/objects/dir ./server/test/smoke
 test-portable: override TESTEXEC += $(CURDIR)/mk/without-proc
 test-portable: ## of the second tier: the smoke tests with the code for macOS, while /proc is hidden; needs Linux and root
 	$(call programs,bin/test-portable,-tags portable)

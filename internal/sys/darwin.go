@@ -8,6 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// setOpenFileLock is F_OFD_SETLK of <sys/fcntl.h>, which package unix lacks for macOS.
+const setOpenFileLock = 90
+
 // fullSync also flushes the drive's cache, which fsync does not do on macOS. Network file systems have only fsync.
 func fullSync(fd int) error {
 	_, err := unix.FcntlInt(uintptr(fd), unix.F_FULLFSYNC, 0)

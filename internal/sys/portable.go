@@ -1,4 +1,4 @@
-//go:build unix && (!linux || portable)
+//go:build darwin || (linux && portable)
 
 package sys
 
@@ -49,8 +49,10 @@ func SetDirect(int) error { return unix.ENOSYS }
 // IsSoleUser returns false, because that is never certain.
 func IsSoleUser(int) bool { return false }
 
-// TryLockByte locks the whole file until the descriptor is closed. It fails with EAGAIN if the file is locked.
-func TryLockByte(fd int, _ int64) error { return unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB) }
+// TryLockByte locks one byte of a file until the descriptor is closed. It fails with EAGAIN or EACCES if the byte is locked.
+func TryLockByte(fd int, off int64) error {
+	return unix.FcntlFlock(uintptr(fd), setOpenFileLock, &unix.Flock_t{Type: unix.F_WRLCK, Start: off, Len: 1})
+}
 
 // Reopen returns a second descriptor of a file, which shares its errors, flags and offset with the first.
 func Reopen(fd int) (int, error) { return unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0) }

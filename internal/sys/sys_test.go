@@ -1,4 +1,4 @@
-//go:build unix
+//go:build linux || darwin
 
 package sys
 
@@ -92,13 +92,16 @@ func TestNewDescriptorsAreWritableAndNotInherited(t *testing.T) {
 	}
 }
 
-func TestTryLockByteExcludesAnotherDescriptor(t *testing.T) {
+func TestTryLockByteExcludesAnotherDescriptorFromThatByteOnly(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "lock")
 	if err := TryLockByte(open(t, path, unix.O_RDWR|unix.O_CREAT), 7); err != nil {
 		t.Fatal(err)
 	}
 	if err := TryLockByte(open(t, path, unix.O_RDWR), 7); !errors.Is(err, unix.EAGAIN) && !errors.Is(err, unix.EACCES) {
 		t.Errorf("the second lock: %v", err)
+	}
+	if err := TryLockByte(open(t, path, unix.O_RDWR), 1<<61); err != nil {
+		t.Errorf("the lock of another byte: %v", err)
 	}
 }
 
