@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
 )
@@ -389,6 +390,9 @@ func TestCrashCanFollowEveryCall(t *testing.T) {
 }
 
 func TestCallsMatchRealFileSystem(t *testing.T) {
+	if sys.Portable {
+		t.Skip("crashfs imitates Linux, including fallocate")
+	}
 	machines, ours := answers(t, vfs.OS(), t.TempDir()), answers(t, crashfs.New(crashfs.Options{}), "/")
 	if machines != ours {
 		t.Errorf("the machine's:\n%s\nhere:\n%s", machines, ours)
