@@ -19,3 +19,9 @@ func fullSync(fd int) error {
 	}
 	return err
 }
+
+// IsSinceBoot reports whether a time of day is after the machine's start. It returns false if that is unknown.
+func IsSinceBoot(at unix.Timespec) bool {
+	boot, err := unix.SysctlTimeval("kern.boottime")
+	return err == nil && at.Nano() > boot.Nano()
+}

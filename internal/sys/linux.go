@@ -107,15 +107,6 @@ func BirthTime(path string) int64 {
 	return stat.Btime.Sec*1e9 + int64(stat.Btime.Nsec)
 }
 
-// IsSinceBoot reports whether a time of day is after the machine's start. It returns false if that is unknown.
-func IsSinceBoot(at unix.Timespec) bool {
-	var now, up unix.Timespec
-	if unix.ClockGettime(unix.CLOCK_REALTIME, &now) != nil || unix.ClockGettime(unix.CLOCK_BOOTTIME, &up) != nil {
-		return false
-	}
-	return at.Nano() > now.Nano()-up.Nano()
-}
-
 // IsInMemory reports whether a file system is known to lose everything with the machine's power.
 func IsInMemory(st *unix.Statfs_t) bool {
 	return int64(st.Type) == unix.TMPFS_MAGIC || int64(st.Type) == unix.RAMFS_MAGIC

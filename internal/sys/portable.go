@@ -66,9 +66,6 @@ func SetTimes(_ int, _, _ unix.Timespec) error { return unix.ENOSYS }
 // BirthTime returns 0, which means unknown.
 func BirthTime(string) int64 { return 0 }
 
-// IsSinceBoot returns false, which means unknown.
-func IsSinceBoot(unix.Timespec) bool { return false }
-
 // IsInMemory returns false, which means unknown.
 func IsInMemory(*unix.Statfs_t) bool { return false }
 

@@ -140,10 +140,16 @@ func (s *Socket) send(f storage.File) (uint64, error) {
 	if err := s.conn.SetWriteDeadline(time.Now().Add(sendDeadline)); err != nil {
 		return 0, fmt.Errorf("lend: %w", err)
 	}
-	if _, _, err := s.conn.WriteMsgUnix(message, unix.UnixRights(fd), nil); err != nil {
-		return 0, fmt.Errorf("lend: %w", err)
+	for begin := time.Now(); ; <-time.After(time.Millisecond) {
+		_, _, err := s.conn.WriteMsgUnix(message, unix.UnixRights(fd), nil)
+		if err == nil {
+			return id, nil
+		}
+		isFull := sys.Portable && errors.Is(err, unix.EMSGSIZE) // macOS does not wait for room for a descriptor
+		if !isFull || time.Since(begin) > sendDeadline {
+			return 0, fmt.Errorf("lend: %w", err)
+		}
 	}
-	return id, nil
 }
 
 // drain receives until the socket ends.
