@@ -62,7 +62,7 @@ func (a ACL) resource() (_ Resource, hint string) {
 		return Cluster(), ""
 	case a.Name == kafkaWildcard && !a.IsPrefix:
 		return Resource{Kind: a.Kind, Name: anyRest}, ""
-	case a.Kind == "topic" && (!kafkaTopic.MatchString(a.Name) || strings.HasPrefix(a.Name, InboxPrefix)):
+	case a.Kind == "topic" && (!isKafkaTopic(a.Name) || strings.HasPrefix(a.Name, InboxPrefix)):
 		return Resource{}, "use 1 to 249 of A-Z a-z 0-9 . _ -, not below _INBOX, as a name or a prefix; or the literal name *"
 	case a.Kind == "topic" && a.IsPrefix:
 		return topicPrefix(a.Name), ""

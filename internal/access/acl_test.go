@@ -14,7 +14,7 @@ func TestACLRoundTripsAndMatchesKafkaSemantics(t *testing.T) {
 			for variant := range 4 {
 				acl := ACL{Kind: kind, Name: name, IsPrefix: variant&1 != 0, Operation: KafkaDescribe, Deny: variant&2 != 0}
 				rule, err := acl.Rule()
-				if err != nil && kind == "topic" && !kafkaTopic.MatchString(name) {
+				if err != nil && kind == "topic" && !isKafkaTopic(name) {
 					continue
 				}
 				if back, ok := rule.ACL(); !ok || back != acl {

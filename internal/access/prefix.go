@@ -8,8 +8,10 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
-// kafkaTopic matches Kafka's names of topics, and their beginnings.
-var kafkaTopic = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
+var kafkaTopicPattern = regexp.MustCompile(`^[A-Za-z0-9._-]+$`)
+
+// isKafkaTopic accepts Kafka's names of topics, and their beginnings. A pattern with the length would be slow to compile.
+func isKafkaTopic(name string) bool { return len(name) <= 249 && kafkaTopicPattern.MatchString(name) }
 
 // topicPrefix returns the resource of all topics and subjects that begin with a text.
 func topicPrefix(stem string) Resource {
@@ -25,7 +27,7 @@ func isTopicPrefix(name string) bool {
 	if !ok || stem == "" || strings.ContainsAny(stem, "*>,/") {
 		return false
 	}
-	return kafkaTopic.MatchString(stem) || address.ValidSubject(name)
+	return isKafkaTopic(stem) || address.ValidSubject(name)
 }
 
 // prefixOverlaps reports whether some name that matches a pattern begins with a prefix.

@@ -35,11 +35,11 @@ type Quota struct {
 // RateMin is the lowest quota in bytes per second. Below it, a client could not even keep its connection alive.
 const RateMin = 1 << 10
 
-var namePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$`)
+var namePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]*$`)
 
 // CheckName refuses a name that no user can have.
 func CheckName(name string) *errcode.Error {
-	if namePattern.MatchString(name) {
+	if len(name) <= 64 && namePattern.MatchString(name) {
 		return nil
 	}
 	return errcode.New(errcode.BadName, fmt.Sprintf("user name %.64q is not allowed", name),

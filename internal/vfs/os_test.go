@@ -55,7 +55,7 @@ func TestReadAndWriteAtOffsets(t *testing.T) {
 	if err != nil || info.Size != 3 || !info.Regular || info.Links != 1 {
 		t.Errorf("stat: %+v, %v", info, err)
 	}
-	if !info.Booted && !sys.Portable {
+	if !info.Booted {
 		t.Error("what was just written dates from before the machine started")
 	}
 	if size, err := f.Size(); size != 3 || err != nil {

@@ -48,10 +48,10 @@ type Identity struct {
 	Note     string    // for administrators, such as why groups are missing; may be empty
 }
 
-var namePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
+var namePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 
 // IsProviderName reports whether a provider can have a name.
-func IsProviderName(name string) bool { return namePattern.MatchString(name) }
+func IsProviderName(name string) bool { return len(name) <= 64 && namePattern.MatchString(name) }
 
 // Check returns an error if a required field is missing.
 func (id Identity) Check() error {
