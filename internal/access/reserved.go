@@ -11,7 +11,6 @@ const (
 	InboxPrefix     = "_INBOX."
 	jetStreamPrefix = "$JS."
 	eventPrefix     = jetStreamPrefix + "EVENT."
-	advisoryPrefix  = eventPrefix + "ADVISORY.CONSUMER." // the event, the stream and the consumer follow
 )
 
 // PrivateTransactionPrefix begins the transactional ids that need no rule in the text protocol. Each belongs to the user
@@ -45,17 +44,6 @@ func decideReserved(action Action, name string) Decision {
 		return Decision{Allowed: true, Reason: "every user may subscribe to an inbox whose name it has"}
 	}
 	return Decision{Reason: "inboxes are private; subscribe below _INBOX.<random name>"}
-}
-
-// Advised returns the stream, if a resource names only advisories about one stream.
-func Advised(on Resource) (stream string, ok bool) {
-	rest, ok := strings.CutPrefix(on.Name, advisoryPrefix)
-	if !ok || on.Kind != "topic" {
-		return "", false
-	}
-	_, rest, _ = strings.Cut(rest, ".")
-	stream, _, _ = strings.Cut(rest, ".")
-	return stream, stream != "" && !address.HasWildcard(stream)
 }
 
 // KeptPrefix begins the name of a standby's copy of a deleted topic after another topic has taken its name. No rule opens

@@ -157,8 +157,9 @@ func (s *Set) Decide(user string, action Action, on Resource) Decision {
 	case u.Admin:
 		return Decision{Allowed: true, Reason: "the user is an administrator"}
 	}
-	if stream, ok := Advised(on); ok && action == Consume {
-		on = Topic(stream)
+	action, on = s.Deciding(user, action, on, nil)
+	if on.Kind == "topic" && isLoginAdvisory(on.Name) {
+		return Decision{Reason: "only the server publishes its refused logins"}
 	}
 	if on.isReserved() {
 		return decideReserved(action.own(), on.Name)
@@ -206,12 +207,7 @@ func (s *Set) ConsumesSome(user, pattern string) bool {
 	if allowed := s.Decide(user, Consume, on).Allowed; allowed || u == nil {
 		return allowed
 	}
-	if stream, ok := Advised(on); ok {
-		on = Topic(stream)
-	} else if strings.HasPrefix(pattern, eventPrefix) {
-		on = Topic(">")
-	}
-	return s.hasRuleForSome(u, needOf(Consume, on.Kind), on)
+	return s.hasRuleForSome(u, needOf(Consume, on.Kind), on) || s.receivesSomeAdvisories(u, pattern)
 }
 
 // AllowsSome reports whether a user may act on some of the names that match a pattern. If in doubt it returns true.
@@ -291,9 +287,7 @@ func (s *Set) Refusal(user string, action Action, on Resource) *errcode.Error {
 	case d.Reason != noRule:
 		return errcode.New(errcode.NotAllowed, what, d.Reason)
 	}
-	if stream, ok := Advised(on); ok {
-		on = Topic(stream)
-	}
+	action, on = s.Deciding(user, action, on, nil)
 	if isNamedLikeGroup(on.Kind) && !isGroupPattern(on.Name) {
 		on.Name = group.FromTyped(on.Name)
 	}

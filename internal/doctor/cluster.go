@@ -45,7 +45,7 @@ func (d *Report) addCluster(info *answer.Cluster) {
 	d.hasFaults = d.addFaults(ExamineCluster(info))
 	for _, n := range info.Notes {
 		check := "security"
-		if n.Kind == "development" {
+		if n.Kind == "development" || n.Kind == "monitoring" {
 			check = "server"
 		}
 		d.Note(check, n.Fix, "%s", n.What)

@@ -51,9 +51,14 @@ func (b *Broker) AlterTopic(ctx context.Context, name string, a Alteration) erro
 }
 
 func (b *Broker) alter(ctx context.Context, lookup func([]byte) *Topic, name string, a Alteration) error {
+	var event Event
 	change := func(ctx context.Context) error {
 		for try := 1; ; try++ {
-			err := b.alterLocked(ctx, lookup([]byte(name)), name, a)
+			t := lookup([]byte(name))
+			err := b.alterLocked(ctx, t, name, a)
+			if err == nil && a.mayChangeConfig() {
+				event = alterationEvent(t, t.Current())
+			}
 			if !errors.Is(err, errOvertaken) || try == advanceTries {
 				return err
 			}
@@ -67,6 +72,7 @@ func (b *Broker) alter(ctx context.Context, lookup func([]byte) *Topic, name str
 	})
 	if err == nil {
 		b.peers.awaitApplied(ctx, name)
+		b.report(event)
 	}
 	if err == nil && !a.DryRun && (a.Settings != nil || a.Partitions > 0) { // publishers wait for other changes
 		b.tiering.DescribeNow(ctx, name)
@@ -171,6 +177,11 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	}
 	_, err = b.replaceLocked(t, meta, set)
 	return err
+}
+
+// mayChangeConfig reports whether the alteration may change what clients have configured.
+func (a *Alteration) mayChangeConfig() bool {
+	return !a.DryRun && (a.Settings != nil || a.Partitions > 0 || a.Partitioner != "" || a.Stream != nil)
 }
 
 // nextStream returns the configuration of the topic's stream after the alteration.

@@ -14,6 +14,8 @@ import (
 // changes orders the changes of topics until it is closed. A change runs alone, unless it depends on no other topic: then
 // it runs beside such changes of other names. Lookups never wait for a change.
 type changes struct {
+	listener atomic.Pointer[func(Event)] // see Broker.OnEvent
+
 	room     *semaphore.Weighted // has changesRoom units; a change that runs alone takes all
 	running  nameSet             // of the changes that run beside each other
 	reserved nameSet             // see Reservations

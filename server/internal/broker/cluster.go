@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/metacopy"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/peer"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 	"github.com/trunkline-mq/trunkline/server/internal/placement"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
@@ -48,6 +49,8 @@ type Cluster interface {
 	Replicas() *replication.Manager
 	// Copies returns the saver of this broker's copy of the metadata.
 	Copies() *metacopy.Saver
+	// Traffic describes the open connections with other brokers, by broker.
+	Traffic() map[int32]peer.Traffic
 	// StoredSecret returns the random secret in the metadata, which never changes. Without one it returns Secret.
 	StoredSecret() []byte
 }

@@ -39,11 +39,12 @@ func (b *Broker) ensure(ctx context.Context, name string, createLocked func(ctx 
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	for {
-		var t *Topic
+		var t, created *Topic
 		err := b.changes.run(ctx, func(ctx context.Context) (err error) {
 			t = b.topics.lookup([]byte(name))
 			if t == nil {
 				t, err = createLocked(ctx)
+				created = t
 			}
 			return err
 		})
@@ -57,6 +58,9 @@ func (b *Broker) ensure(ctx context.Context, name string, createLocked func(ctx 
 		}
 		if err == nil {
 			b.peers.awaitApplied(ctx, name)
+		}
+		if created != nil {
+			b.report(Event{Kind: TopicCreated, Topic: created})
 		}
 		return t, err
 	}
@@ -113,6 +117,7 @@ func (b *Broker) CreateTopic(ctx context.Context, name string, n NewTopic) (*Top
 	})
 	if err == nil {
 		b.peers.awaitApplied(ctx, name)
+		b.report(Event{Kind: TopicCreated, Topic: t})
 		b.tiering.DescribeNow(ctx, name)
 	}
 	return t, err

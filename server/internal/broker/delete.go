@@ -99,6 +99,7 @@ func (b *Broker) deleteLocked(ctx context.Context, t *Topic) error {
 			"check with TOPIC LIST, then try again")
 	}
 	b.dropLocked(t)
+	b.report(Event{Kind: TopicDeleted, Topic: t})
 	if err := b.finishDeletionLocked(ctx, store, grave); err != nil {
 		b.changes.incomplete.Store(true) // the topic is deleted for all clients
 		b.log.Warn("files of a deleted topic remain; will retry", "topic", name, "id", grave.ID, "err", err)

@@ -66,6 +66,7 @@ const (
 	problemEarly          = "early_topics"
 	problemDefaults       = "default_replicas"
 	problemDiscarded      = "discarded_logs"
+	problemMonitoring     = "monitoring" // only a note
 )
 
 // ProblemAccess is the kind of problems with logins.
@@ -98,6 +99,7 @@ type Reported struct {
 	OpenStore               metadata.Warning   // zero: the metadata store needs credentials
 	Memory                  Memory
 	Sources                 struct{ Stalled, Full, Gaps []string } // of streams
+	ServedMonitoring        bool                                   // a client gets the requests of NATS's monitoring tools instead of the server
 	OpenStoreIsNote         bool                                   // it endangers no users yet
 }
 
@@ -154,6 +156,11 @@ func (f *findings) addReported(r *Reported) {
 		f.health.Notes = append(f.health.Notes, Problem{Kind: problemOpenStore, Broker: f.broker, Count: 1, What: w.What, Fix: w.Fix})
 	} else if w.What != "" {
 		f.add(problemOpenStore, false, []string{w.What}, w.Fix)
+	}
+	if r.ServedMonitoring {
+		f.health.Notes = append(f.health.Notes, Problem{Kind: problemMonitoring, Broker: f.broker, Count: 1,
+			What: "a client subscribes to the $SYS requests of NATS's monitoring tools, so the server may not answer them",
+			Fix:  "end that subscription unless the client answers them; nats server report connections --subject '$SYS.REQ.SERVER.PING' names it"})
 	}
 	for _, w := range r.Metadata {
 		f.add(problemBackend, false, []string{w.What}, w.Fix)

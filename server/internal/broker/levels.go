@@ -65,6 +65,9 @@ func (lv *Levels) Check(level int, feature string) *errcode.Error {
 	return nil
 }
 
+// AllowsAdvisories reports whether all brokers check the permissions for advisories about changes and logins.
+func (lv *Levels) AllowsAdvisories() bool { return lv.Check(Level10, "an advisory") == nil }
+
 // Prepare is Check before the feature's state is stored. Afterwards, earlier versions refuse the data.
 func (lv *Levels) Prepare(level int, feature string) *errcode.Error {
 	if err := lv.Check(level, feature); err != nil || lv.peers.inCluster() {

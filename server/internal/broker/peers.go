@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/peer"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 )
 
@@ -49,6 +50,14 @@ func (ps *Peers) State() (ClusterState, bool) {
 		return ClusterState{}, false
 	}
 	return ps.cluster.ClusterState(), true
+}
+
+// Traffic describes the open connections with other brokers, by broker.
+func (ps *Peers) Traffic() map[int32]peer.Traffic {
+	if !ps.inCluster() {
+		return nil
+	}
+	return ps.cluster.Traffic()
 }
 
 // AddressOf returns where clients reach another broker of the cluster, or "" if it does not run.

@@ -128,6 +128,15 @@ func (t *Topic) Leader(id int) (broker int32, ok bool) {
 	return a.Leader, ok
 }
 
+// Lagging returns the replicas of a partition that were in sync, and no longer are. It asks no other broker.
+func (t *Topic) Lagging(id int) []int32 {
+	a, _ := t.Assignment(id)
+	inSync := a.InSyncBrokers()
+	return slices.DeleteFunc(slices.Clone(a.Replicas), func(broker int32) bool {
+		return slices.Contains(inSync, broker) || slices.Contains(a.Adding, broker)
+	})
+}
+
 // Damage returns the first offset at which this broker's replica has damage that could not be repaired.
 func (t *Topic) Damage(id partition.ID) (_ record.Offset, found bool) {
 	if t.state.replicas == nil {

@@ -151,6 +151,20 @@ func (tt *Table) LookupFolded(name string) *Topic {
 	return tt.Lookup([]byte(dotted))
 }
 
+// RecentName returns the name of the newest topic that was created or deleted recently, and for which address.Fold returns
+// folded. It returns "" if there is none.
+func (tt *Table) RecentName(folded string) string {
+	tt.mu.RLock()
+	defer tt.mu.RUnlock()
+	ring := &tt.changeLog.createdOrDeleted
+	for n := range uint64(len(ring.names)) {
+		if name := ring.names[(ring.count-1-n)%namesKept]; len(name) == len(folded) && address.Fold(name) == folded {
+			return name
+		}
+	}
+	return ""
+}
+
 // Matching returns the topics of All whose names match a pattern, ordered by name. It does not visit the others.
 // A kept copy matches only its own name.
 func (tt *Table) Matching(pattern string) []*Topic {

@@ -74,13 +74,15 @@ func (n *Node) findController(ctx context.Context, s metadata.Store) error {
 		}
 	}
 	n.mu.Lock()
-	defer n.mu.Unlock()
-	if is && n.controller != now.Broker {
-		n.log.Info("this broker is the controller")
-	}
+	isElected := is && n.controller != now.Broker
 	n.controller = now.Broker
 	if !is && now.Broker == n.Self().Broker { // the entry is that of an earlier session
 		n.checked = time.Time{}
+	}
+	n.mu.Unlock()
+	if isElected {
+		n.log.Info("this broker is the controller")
+		n.broker.NoteControl()
 	}
 	return nil
 }

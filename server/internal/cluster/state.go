@@ -53,6 +53,14 @@ func (n *Node) ClusterState() broker.ClusterState {
 	return v
 }
 
+// Traffic implements broker.Cluster.
+func (n *Node) Traffic() map[int32]peer.Traffic {
+	all := make(map[int32]peer.Traffic)
+	n.mesh.AddTraffic(all)
+	n.fetches.AddTraffic(all)
+	return all
+}
+
 // Brokers implements broker.Cluster.
 func (n *Node) Brokers() (all []placement.Broker) {
 	for _, m := range n.ClusterState().Members {

@@ -21,6 +21,8 @@ import (
 type Streams interface {
 	// GaveUp reports a record that a consumer does not deliver again. The group is locked, so it must not block.
 	GaveUp(GivenUp)
+	// Changed reports a consumer that was created (before is nil), altered, or deleted (after is nil). It must not block.
+	Changed(before, after *StreamConsumer)
 	// Acknowledged reports that the progress of a group in a topic is stored. It must not block, and calls answer unless
 	// the term ends.
 	Acknowledged(topic string, answer func())

@@ -124,7 +124,9 @@ func (c *Coordinator) alterGroup(ctx context.Context, g *Group, next catalog.Gro
 	if err != nil {
 		return metadataFailed(name, "changed", err)
 	}
+	before := g.asConsumer()
 	g.applyMeta(meta, set)
+	c.env.reportChange(before, g.asConsumer())
 	return nil
 }
 

@@ -77,6 +77,7 @@ func (g *Group) delete(ctx context.Context, inUse func() bool) *errcode.Error {
 	}
 	g.registry.remove(g)
 	g.env.log.Info("consumer group is deleted", "group", meta.Name)
+	g.env.reportChange(g.asConsumer(), nil)
 	return nil
 }
 

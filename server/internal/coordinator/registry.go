@@ -179,16 +179,25 @@ func (r *registry) ensure(ctx context.Context, meta catalog.Group) (_ *Group, cr
 	if err != nil {
 		return nil, false, errcode.From(err, errcode.BadSetting)
 	}
+	if other := r.addNew(g); other != nil { // another request was faster
+		return other, false, nil
+	}
+	r.env.log.Info("consumer group is created", "group", name)
+	r.env.reportChange(nil, g.asConsumer())
+	return g, true, nil
+}
+
+// addNew adds and starts a new group. If another group has its name, it returns that group instead.
+func (r *registry) addNew(g *Group) (other *Group) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if other := r.byName[name]; other != nil { // another request was faster
-		return other, false, nil
+	if other := r.byName[g.meta.Name]; other != nil {
+		return other
 	}
 	r.addLocked(g)
 	r.env.changes.Add(1)
 	g.begin()
-	r.env.log.Info("consumer group is created", "group", name)
-	return g, true, nil
+	return nil
 }
 
 // register adds a group to the metadata store, unless it is volatile. It returns the stored one if there is one

@@ -108,7 +108,9 @@ func (c *Coordinator) replaceMeta(ctx context.Context, g *Group, next catalog.Gr
 	if next.Consumer != nil {
 		c.env.keepFailed(next.Name, &set)
 	}
+	was := g.asConsumer()
 	g.applyMeta(next, set)
+	c.env.reportChange(was, g.asConsumer())
 	return nil
 }
 

@@ -171,6 +171,21 @@ func (g *Group) consumer() StreamConsumer {
 	}
 }
 
+// asConsumer returns nil if the group is no consumer of a stream.
+func (g *Group) asConsumer() *StreamConsumer {
+	if _, ok := streamOf(g); !ok {
+		return nil
+	}
+	return new(g.consumer())
+}
+
+// reportChange calls Streams.Changed, unless the group is no consumer.
+func (env *environment) reportChange(before, after *StreamConsumer) {
+	if to := env.streams.Load(); to != nil && (before != nil || after != nil) {
+		(*to).Changed(before, after)
+	}
+}
+
 // CheckAlteration returns the error with which a read-only copy or a fenced cluster refuses changes of the consumer.
 func (s *StreamConsumer) CheckAlteration() *errcode.Error {
 	done, fault := s.group.admitAlteration()

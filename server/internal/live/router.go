@@ -317,14 +317,23 @@ func (r *Router) HasReceiver(subject []byte) bool {
 
 // HasQueue reports whether there is a queue subscription for a subject at any broker, because Publish would reach it.
 // Patterns that begin with a wildcard do not count, see Served.
-func (r *Router) HasQueue(subject []byte) bool {
+func (r *Router) HasQueue(subject []byte) bool { return r.has(subject, (*Sub).isWorker) }
+
+// HasService works like HasQueue, but also counts other subscriptions whose pattern begins with prefix.
+func (r *Router) HasService(subject []byte, prefix string) bool {
+	return r.has(subject, func(s *Sub) bool { return s.isWorker() || strings.HasPrefix(s.pattern, prefix) })
+}
+
+func (r *Router) has(subject []byte, counts func(*Sub) bool) bool {
 	if r.count.Load() == 0 {
 		return false
 	}
 	var m matches
 	r.match(subject, &m)
-	return slices.ContainsFunc(append(m.members, m.remote...), func(s *Sub) bool { return s.queueGroup != "" && !s.isMonitor() })
+	return slices.ContainsFunc(m.members, counts) || slices.ContainsFunc(m.remote, counts) || slices.ContainsFunc(m.plain, counts)
 }
+
+func (s *Sub) isWorker() bool { return s.queueGroup != "" && !s.isMonitor() }
 
 // find collects the subscriptions for a message.
 func (r *Router) find(subject []byte, m *matches) {

@@ -26,6 +26,7 @@ func (r *Request) Following() iter.Seq[[]byte] {
 				return
 			}
 			_, _ = in.Discard(int(end))
+			r.from.counts.addReceived(int(end) - headBytes)
 		}
 	}
 }

@@ -41,6 +41,7 @@ func (w *wire) hold(kind Kind, bytesMax int, first []byte, parts [][]byte) bool 
 	if w.end != nil || len(w.buf)+len(w.rest) > bytesMax {
 		return false
 	}
+	w.counts.addSentLocked(kind, n)
 	if w.buf = appendFrom(append(append(w.buf, head[:]...), first...), parts, 0); len(w.buf) >= heldMax {
 		w.flushLocked()
 	}

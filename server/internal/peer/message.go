@@ -92,6 +92,7 @@ type wire struct {
 	head [headBytes]byte // of the message that is being read
 
 	received atomic.Bool // bytes have arrived since the last call of Mesh.Senders
+	counts   counts
 
 	mu     sync.Mutex
 	due    *sync.Cond // the writer waits here
@@ -116,6 +117,7 @@ const (
 func newWire(nc net.Conn, in io.Reader) *wire {
 	w := &wire{nc: nc, in: in}
 	w.due = sync.NewCond(&w.mu)
+	w.counts.start = time.Now()
 	w.received.Store(true) // the handshake
 	if c, ok := nc.(syscall.Conn); ok {
 		w.raw, _ = c.SyscallConn() // without it, the writer writes everything
@@ -141,6 +143,7 @@ func (w *wire) send(kind Kind, id uint64, parts ...[]byte) bool {
 	if w.end != nil {
 		return false
 	}
+	w.counts.addSentLocked(kind, n)
 	now := time.Now()
 	gathers := n < gatherBytesMax && (w.bursts || now.Sub(w.sent) < burstGap)
 	if w.sent = now; gathers || w.busy || w.raw == nil || len(w.buf) > 0 {
@@ -309,6 +312,7 @@ func (w *wire) read() (Message, error) {
 		if m.Kind == kindBeat && n == 0 {
 			continue
 		}
+		w.counts.addReceived(n)
 		m.pooled = bodies.Get().(*[]byte)
 		if cap(*m.pooled) < n {
 			*m.pooled = make([]byte, n)
@@ -326,7 +330,9 @@ func (w *wire) read() (Message, error) {
 func (w *wire) readFull(b []byte) error {
 	for len(b) > 0 {
 		if in, ok := w.in.(*bufio.Reader); !ok || in.Buffered() == 0 {
-			if err := w.nc.SetReadDeadline(time.Now().Add(SilenceMax)); err != nil {
+			now := time.Now()
+			w.counts.lastReceived.Store(int64(now.Sub(w.counts.start))) // the earlier bytes were just used up
+			if err := w.nc.SetReadDeadline(now.Add(SilenceMax)); err != nil {
 				return err
 			}
 		}

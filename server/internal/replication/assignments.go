@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -29,6 +30,8 @@ const (
 
 // assignments is this broker's copy of the assignments in the metadata store, and writes changes of them.
 type assignments struct {
+	elected atomic.Pointer[func(topicID string, id partition.ID)] // see Manager.OnElection
+
 	store   func(ctx context.Context) (metadata.Store, error)
 	changed func(id catalog.PartID)
 	log     *slog.Logger

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/iolock"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
@@ -192,12 +193,22 @@ func (d *driver) applyAssignment() {
 	if a.Target != nil { // the next step may have waited for this leader
 		d.part.m.due.move.raise()
 	}
+	d.reportElection(a)
 	switch {
 	case a.Leader != d.self:
 	case before.Leader != d.self:
 		d.part.log.Info("this broker leads the partition", "epoch", int(a.Epoch), "isr", a.stored.InSyncBrokers())
 	case !slices.Equal(a.stored.InSyncBrokers(), before.stored.InSyncBrokers()):
 		d.part.log.Info("the in-sync replicas have changed", "from", before.stored.InSyncBrokers(), "to", a.stored.InSyncBrokers())
+	}
+}
+
+// reportElection calls the function of Manager.OnElection, once for each time that this broker becomes the leader.
+func (d *driver) reportElection(a *assignment) {
+	p, leads := d.part, a.Leader == d.self
+	ledBefore := p.local.hasLed.Swap(leads)
+	if elected := p.m.assignments.elected.Load(); elected != nil && leads && !ledBefore && a.Epoch > 0 {
+		(*elected)(p.id.TopicID, partition.ID(p.id.Partition))
 	}
 }
 

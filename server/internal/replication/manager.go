@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -319,6 +320,12 @@ func (m *Manager) OnTruncation(call func(topicID string)) {
 	m.assignments.mu.Lock()
 	defer m.assignments.mu.Unlock()
 	m.assignments.truncated = call
+}
+
+// OnElection makes the manager call elected when this broker begins to lead a partition that had a leader before. Call it
+// before Start. elected must not block.
+func (m *Manager) OnElection(elected func(topicID string, id partition.ID)) {
+	m.assignments.elected.Store(&elected)
 }
 
 // StoppedInOrder reports whether the previous process of this broker synced all its logs when it stopped.

@@ -28,6 +28,7 @@ type local struct {
 	refetch    bool         // the log must be emptied and fetched again
 
 	isGone atomic.Bool // it is missing or quarantined, and no empty log has replaced it
+	hasLed atomic.Bool // the last driver was the leader
 
 	restarts chan restartRequest
 }
@@ -90,6 +91,7 @@ func (p *part) attach() (*driver, error) {
 		return nil, err
 	}
 	p.active.Store(d)
+	d.reportElection(a)
 	p.endRest()
 	return d, nil
 }

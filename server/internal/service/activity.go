@@ -36,6 +36,7 @@ func (s *Service) registerCalls() {
 		callProviders.Handler(func(ctx context.Context, _ call.NoArgs) (answer.BrokerProviders, error) {
 			return s.probeProviders(ctx), nil
 		}),
+		callMonitoring.Handler(s.serveMonitoring),
 		callConnections.Handler(func(context.Context, call.NoArgs) ([]answer.Connection, error) { return s.opt.Connections(), nil }),
 	)
 }

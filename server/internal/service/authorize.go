@@ -75,7 +75,9 @@ func (c *Caller) readRefusal(action Action, topic string) *errcode.Error {
 
 // May is the check for lists and guesses, which refuse no request.
 func (c *Caller) May(action Action, on Resource) bool {
-	return c.svc.users.Load().Decide(c.User(), action, c.svc.deciding(action, on)).Allowed
+	users, user := c.svc.users.Load(), c.User()
+	action, on = users.Deciding(user, action, on, c.svc.advisedTopic)
+	return users.Decide(user, action, on).Allowed
 }
 
 // IsDenied reports whether a rule denies an action.
@@ -86,20 +88,38 @@ func (c *Caller) IsDenied(action Action, on Resource) bool {
 
 // Refusal is the check for what the server does for a user without a request. It returns nil if the user may act.
 func (s *Service) Refusal(user string, action Action, on ...Resource) *errcode.Error {
+	users := s.users.Load()
 	for _, resource := range on {
-		if err := s.users.Load().Refusal(user, action, s.deciding(action, resource)); err != nil {
+		needed, resource := users.Deciding(user, action, resource, s.advisedTopic)
+		if err := users.Refusal(user, needed, resource); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// deciding returns the resource whose rules apply. For an advisory that is the topic of its stream.
-func (s *Service) deciding(action Action, on Resource) Resource {
-	if stream, ok := access.Advised(on); ok && action == Consume {
-		return Topic(s.topicName(stream))
+// advisedTopic returns the name of the topic whose rules apply to the advisories of a stream.
+func (s *Service) advisedTopic(stream string) string { return cmp.Or(s.knownTopic(stream), stream) }
+
+// knownTopic returns the name of a stream's topic, which may have been deleted recently. It returns "" if the topic is
+// unknown, and its name could have dots where the stream's name has underscores.
+func (s *Service) knownTopic(stream string) string {
+	if !strings.Contains(stream, "_") {
+		return stream
 	}
-	return on
+	if t := s.StreamTopic(stream); t != nil {
+		return t.Meta.Name
+	}
+	return s.opt.Broker.Topics().RecentName(stream)
+}
+
+// mayReceive reports whether the client may get a live message. The advisory of another broker can arrive before the
+// topic that it is about is known here.
+func (c *Caller) mayReceive(subject []byte) bool {
+	on := Topic(string(subject))
+	a, _ := access.ParseAdvisory(on)
+	isUnknown := a.Stream != "" && !a.IsDelivery && c.svc.knownTopic(a.Stream) == ""
+	return c.May(Consume, on) && (!isUnknown || c.May(Describe, Topic(">")))
 }
 
 // topicName returns the name of a stream's topic, which need not exist.

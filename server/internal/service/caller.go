@@ -5,6 +5,7 @@ import (
 	"net"
 	"strconv"
 	"sync/atomic"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -37,6 +38,9 @@ func (c *Caller) login() string { return c.as.Load().User }
 
 // Identity returns the client's subject at an identity provider, or "".
 func (c *Caller) Identity() string { return c.as.Load().Identity }
+
+// Expiry returns when the client's login ends, or the zero time.
+func (c *Caller) Expiry() time.Time { return c.as.Load().Expires }
 
 // RenewLogin replaces the login by a later one of the same user.
 func (c *Caller) RenewLogin(as gate.Login) { c.as.Store(&as) }

@@ -14,5 +14,6 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callMirrors, mirrorArgs{"m"}, `{"name":"survey","topic":"","survey":{"about":"mirrors","promoted":"m"}}`)
 	calltest.Command(t, callHistory, historyArgs{}, `{"name":"survey","topic":"","survey":{"about":"history"}}`)
 	calltest.Command(t, callHistory, historyArgs{"s"}, `{"name":"survey","topic":"","survey":{"about":"history","series":"s"}}`)
-
+	calltest.Command(t, callMonitoring, monitoringArgs{"s", []byte("{}"), "u", "i", "a"},
+		`{"name":"survey","topic":"","survey":{"about":"monitoring","subject":"s","payload":"e30=","user":"u","identity":"i","address":"a"}}`)
 }

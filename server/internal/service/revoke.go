@@ -82,6 +82,7 @@ func (s *Subscription) refusal(check func(Action, ...Resource) *errcode.Error) *
 	switch c := s.client; {
 	case s.ask.Queue != "" && !access.IsInbox(s.name): // the subscribers of a push consumer may share an inbox
 		return check(Consume, groupAndTopics(group.QueueName(s.name, s.ask.Queue))...)
+	case strings.HasPrefix(s.name, access.SystemRequestPrefix): // it takes these requests from the server
 	case address.HasWildcard(s.name) && c.svc.users.Load().ConsumesSome(c.User(), s.name):
 		return nil
 	}
@@ -106,14 +107,15 @@ func (s *Subscription) filterLive() {
 	}
 	c := s.client
 	var filter live.Filter
+	isAdmin := c.svc.users.Load().IsAdmin(c.User())
 	switch first, _, _ := strings.Cut(s.name, "."); {
-	case c.svc.users.Load().IsAdmin(c.User()):
-	case address.HasWildcard(first):
+	case address.HasWildcard(first): // its client expects no message of the server when a publish creates a topic
 		filter = func(subject []byte) bool {
-			return !access.IsReserved(subject) && c.May(Consume, Topic(string(subject)))
+			return !access.IsChangeAdvisory(subject) && (isAdmin || !access.IsReserved(subject) && c.mayReceive(subject))
 		}
-	case first == "$JS" || !s.isWhole(): // the topic of a stream's name can change
-		filter = func(subject []byte) bool { return c.May(Consume, Topic(string(subject))) }
+	case isAdmin:
+	case first == "$JS" || first == "$SYS" || !s.isWhole(): // advisories have rules of their own
+		filter = c.mayReceive
 	}
 	c.svc.opt.Router.SetFilter(s.liveSub, filter)
 }

@@ -156,6 +156,9 @@ func (c *Client) AuthorizeReply(reply []byte) *errcode.Error {
 	if key, ok := bytes.CutSuffix(reply, []byte("#")); ok && c.IsDenied(Produce, Topic(string(key))) { // the address of a key with slashes
 		return c.Authorize(Produce, Topic(string(key)))
 	}
+	if bytes.HasPrefix(reply, []byte(access.SystemPrefix)) { // the permission for a pattern does not cover the server's subjects
+		return c.Authorize(Produce, Topic(string(reply)))
+	}
 	prefix := reply[:bytes.LastIndexByte(reply, '.')+1]
 	if _, known := k.byName[string(reply)]; known || len(prefix) > 0 && bytes.Equal(prefix, k.replies) {
 		return nil

@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"strings"
 	"sync"
@@ -85,6 +86,7 @@ type Service struct {
 	batches      *staging.Area // atomic batches before their commit
 	mirrors      mirrorReports
 	sources      *sourcing.Runner
+	monitoring   atomic.Pointer[MonitoringHandler]
 	history      history.Store
 	rates        atomic.Pointer[map[string]history.Value] // of its last step
 }
@@ -135,6 +137,9 @@ func (s *Service) Sources() *sourcing.Runner { return s.sources }
 // Budget returns the broker's budget for memory.
 func (s *Service) Budget() *budget.Budget { return s.opt.Broker.Budget() }
 
+// ErrNotReady replaces a result of Ready that a stranger must not see.
+var ErrNotReady = errors.New("not ready; the server's log has the reason")
+
 // Ready returns why the broker does not serve, or nil.
 func (s *Service) Ready() error { return s.opt.Broker.Ready() }
 
@@ -171,6 +176,16 @@ func (s *Service) Listen(inbox string, to live.Subscriber) (stop func()) {
 
 // HasQueue reports whether a queue subscription receives the messages of a subject.
 func (s *Service) HasQueue(subject []byte) bool { return s.opt.Router.HasQueue(subject) }
+
+// HasService works like HasQueue, but also counts other subscriptions whose pattern begins with prefix.
+func (s *Service) HasService(subject []byte, prefix string) bool {
+	return s.opt.Router.HasService(subject, prefix)
+}
+
+// MayAdvise reports whether an advisory has a subscriber at any broker, and may be sent.
+func (s *Service) MayAdvise(subject []byte) bool {
+	return s.opt.Router.HasReceiver(subject) && s.opt.Broker.Levels().AllowsAdvisories()
+}
 
 // CoordinatorPartition says which broker runs some of the consumer groups. A front end passes requests about them on to
 // that broker. Its service authorises them as those of the same user.

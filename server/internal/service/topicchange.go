@@ -66,7 +66,7 @@ func (c *Caller) checkSubjects(t *setting.Topic, recorded []string) *errcode.Err
 	for _, p := range t.Patterns() {
 		if !slices.Contains(recorded, p) {
 			needed := p
-			if stream, ok := access.Advised(Topic(p)); ok && strings.Contains(stream, "_") && s.StreamTopic(stream) == nil {
+			if a, _ := access.ParseAdvisory(Topic(p)); strings.Contains(a.Stream, "_") && s.StreamTopic(a.Stream) == nil {
 				needed = ">" // a later topic with . for _ would have these advisories
 			}
 			if err := c.Authorize(Consume, Topic(p), Topic(needed)); err != nil {

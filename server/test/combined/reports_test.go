@@ -3,6 +3,7 @@ package combined
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"regexp"
 	"slices"
@@ -31,7 +32,7 @@ type pendingCounts struct {
 	}
 }
 
-// checkPendingCounts compares the numbers of CONSUMER.INFO and GROUP LAG with the jobs that workers must still get.
+// checkPendingCounts compares the numbers of CONSUMER.INFO, GROUP LAG and JSZ with the jobs that workers must still get.
 func checkPendingCounts(c *call) error {
 	t := c.topic
 	if !c.isQuiet() {
@@ -57,7 +58,64 @@ func checkPendingCounts(c *call) error {
 		c.misreportf(t, "%d to %d jobs are unfinished, but the consumer has %+v, and the group %+v", least, most, consumer, group)
 	}
 	c.notef("%d of %d to %d", pending, least, most)
+	monitored, err := c.monitoredPending()
+	if err == nil && (monitored < least || monitored > most && !countsOffsets) {
+		c.misreportf(t, "%d to %d jobs are unfinished, but JSZ has %d", least, most, monitored)
+	}
 	return nil
+}
+
+// monitor sends the request of a NATS monitoring tool to the broker of this call, as an administrator.
+func (c *call) monitor(page, options string, into any) error {
+	operator := c.asAdmin(c.topic)
+	defer operator.close()
+	operator.entry = c.entry
+	got := struct {
+		Server struct{ ID string }
+		Data   any
+	}{}
+	ask := func(subject, body string) error {
+		answer, err := operator.library().request("$SYS.REQ."+subject, nil, []byte(body))
+		if err != nil {
+			return err
+		}
+		return json.Unmarshal(answer, &got)
+	}
+	if err := ask("USER.INFO", ""); err != nil {
+		return err
+	}
+	got.Data = into
+	return ask("SERVER."+got.Server.ID+"."+page, options)
+}
+
+// monitoredPending returns the number of unfinished jobs that NATS's monitoring tools show for the workers.
+func (c *call) monitoredPending() (int, error) {
+	var page struct {
+		Missing  []string
+		Accounts []struct {
+			Streams []struct {
+				Name      string
+				Consumers []struct {
+					Name string
+					pendingCounts
+				} `json:"consumer_detail"`
+			} `json:"stream_detail"`
+		} `json:"account_details"`
+	}
+	if err := c.monitor("JSZ", `{"accounts":true,"streams":true,"consumer":true}`, &page); err != nil {
+		return 0, err
+	}
+	if len(page.Missing) > 0 || len(page.Accounts) == 0 {
+		return 0, errNothingToDo
+	}
+	for _, stream := range page.Accounts[0].Streams {
+		for _, consumer := range stream.Consumers {
+			if stream.Name == c.topic.name && consumer.Name == "workers" {
+				return consumer.Waiting + consumer.InFlight, nil
+			}
+		}
+	}
+	return 0, nil
 }
 
 // declareSecondQueue lets a share consumer or a JetStream application declare a queue, whichever comes first. Nobody works on
@@ -114,6 +172,10 @@ func checkDiagnosis(c *call) error {
 	c.entry = c.asAdmin(c.topic).entry
 	if isDown {
 		c.checkDoctorFinds("broker", "a broker is down")
+		var health struct{ Status string }
+		if err := c.monitor("HEALTHZ", "", &health); err == nil && health.Status == "ok" {
+			c.misreportf(c.topic, "a broker is down, but HEALTHZ is ok")
+		}
 	}
 	faults, err := c.diagnose()
 	c.notef("%d faults", len(faults))

@@ -20,6 +20,8 @@ func init() {
 		"only consumers see a delivery subject":             deliverySubjects,
 		"flow control needs the group":                      flowControl,
 		"advisories need the stream":                        advisories,
+		"advisories of changes name nothing hidden":         changeAdvisories,
+		"monitoring requests name nothing hidden":           monitoringRequests,
 		"a work queue needs its topic for failures":         failedTopic,
 	})
 }
@@ -219,6 +221,34 @@ func advisories(w *world) {
 	w.lacks(got, "theirs", "-ERR")
 	w.refused(w.with("consume,create topic:*"), "consume on topic:>", "TOPIC CREATE advspy subjects=$JS.EVENT.ADVISORY.CONSUMER.MSG_TERMINATED.adv_later.*")
 }
+
+func changeAdvisories(w *world) {
+	c := w.dial(w.with("describe topic:chg", "describe group:chg:open"))
+	got := c.ask("SUB $JS.EVENT.ADVISORY.> 1")
+	w.do("TOPIC CREATE chg")
+	got += c.repeat("TOPIC ALTER chg sync=never\r\nTOPIC ALTER chg sync=batch", "STREAM.UPDATED.chg")
+	w.do("TOPIC CREATE chgsecret", consumer("chgsecret", "open", ""), "TOPIC DELETE chgsecret", consumer("chg", "secret", ""), consumer("chg", "open", ""))
+	got += c.until("CONSUMER.CREATED.chg.open")
+	w.do("TOPIC DELETE chg")
+	got += c.until("STREAM.DELETED.chg ")
+	w.lacks(got, "secret", "-ERR")
+	w.refused(w.with("produce topic:>"), "", pub("$JS.EVENT.ADVISORY.STREAM.DELETED.chg", "{}"))
+}
+
+func monitoringRequests(w *world) {
+	w.do("TOPIC CREATE monopen", "TOPIC CREATE monsecret", consumer("monopen", "secret", ""), consumer("monsecret", "c", ""))
+	w.dial(w.root).ask("SUB monsecret 1\r\nSUB _INBOX.secret 2")
+	u := w.with("describe cluster", "describe topic:monopen")
+	got := w.allowed(u, "monopen", system("SERVER.PING.JSZ", `{"accounts":true,"streams":true,"consumer":true,"config":true}`))
+	got += w.allowed(u, "connections", system("SERVER.PING.CONNZ", `{"subscriptions":true,"subscriptions_detail":true}`))
+	got += w.allowed(u, "num_subscriptions", system("SERVER.PING.SUBSZ", `{"subscriptions":true}`))
+	w.lacks(got, "secret")
+	w.refused(w.with("consume topic:*.*.events"), "", "SUB $SYS.REQ.> 1")
+	w.refused(w.with("produce topic:>"), "", pub("monopen $SYS.SERVER."+strings.Repeat("a1", 16)+".CLIENT.AUTH.ERR", "x"))
+}
+
+// system returns a request of a NATS monitoring tool.
+func system(subject, body string) string { return pub("$SYS.REQ."+subject+" "+inbox, body) }
 
 func failedTopic(w *world) {
 	w.do(stream("jobs", `,"retention":"workqueue"`), "SEND jobs.a "+treasure)

@@ -1,6 +1,7 @@
 package jsapi
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -12,22 +13,24 @@ import (
 
 // Overview is what the monitoring page /jsz shows, in the form of NATS servers.
 type Overview struct {
-	stats
-	// Meta has no cluster_size, with which KEDA would search the other brokers for the leader, although each has all numbers.
-	Meta *streams.ClusterInfo `json:"meta_cluster,omitempty"`
+	Stats
+	Meta *streams.MetaCluster `json:"meta_cluster,omitempty"`
 
-	ServerID  string    `json:"server_id"`
-	Now       time.Time `json:"now"`
-	Streams   int       `json:"streams"`
-	Consumers int       `json:"consumers"`
-	Messages  int64     `json:"messages"`
-	Bytes     int64     `json:"bytes"`
-	Total     int       `json:"total"`
-	Accounts  []account `json:"account_details,omitempty"`
-	Missing   []string  `json:"missing,omitempty"` // offline streams, which the other fields leave out
+	ServerID     string    `json:"server_id"`
+	Now          time.Time `json:"now"`
+	Streams      int       `json:"streams"`
+	Consumers    int       `json:"consumers"`
+	StreamsLed   int       `json:"streams_leader,omitempty"`
+	ConsumersLed int       `json:"consumers_leader,omitempty"`
+	Messages     int64     `json:"messages"`
+	Bytes        int64     `json:"bytes"`
+	Total        int       `json:"total"`
+	Accounts     []account `json:"account_details,omitempty"`
+	Missing      []string  `json:"missing,omitempty"` // streams that cannot be described, which the other fields leave out
 }
 
-type stats struct {
+// Stats has the totals that NATS reports for a server and for an account.
+type Stats struct {
 	Memory          int64    `json:"memory"`
 	Storage         int64    `json:"storage"`
 	ReservedMemory  int64    `json:"reserved_memory"`
@@ -47,7 +50,7 @@ type apiCalls struct {
 type account struct {
 	Name string `json:"name"`
 	ID   string `json:"id"`
-	stats
+	Stats
 	Streams []streamDetail `json:"stream_detail,omitempty"`
 }
 
@@ -57,6 +60,7 @@ type streamDetail struct {
 	Cluster   *streams.ClusterInfo   `json:"cluster,omitempty"`
 	Config    *streams.StreamConfig  `json:"config,omitempty"`
 	State     streams.StreamState    `json:"state"`
+	Sources   []streams.SourceInfo   `json:"sources,omitempty"`
 	Consumers []streams.ConsumerInfo `json:"consumer_detail,omitempty"`
 }
 
@@ -71,45 +75,81 @@ const (
 	ConsumerDetails
 )
 
-// accountName is what tools know as the account of clients without a login.
-const accountName = "$G"
+// Account is what tools know as the account of clients without a login. All clients belong to it.
+const Account = "$G"
 
-// Overview describes all streams, in the same way on every broker. It returns an error if the consumers are not
+// Stats returns the totals of this broker, for a size of its streams.
+func (s *API) Stats(bytes int64) Stats { return Stats{Storage: bytes, Accounts: 1, API: s.calls()} }
+
+// MetaCluster describes the brokers, or returns nil if there is no cluster.
+func (s *API) MetaCluster() *streams.MetaCluster { return s.streams.MetaCluster() }
+
+// OverviewOptions select the contents of an Overview.
+type OverviewOptions struct {
+	Server  string // the name of this broker
+	Details Details
+	Configs bool
+	OnlyLed bool // the details have only the streams that this broker leads
+}
+
+// Overview describes all streams, in the same way on every broker. It also returns an error if consumers are not
 // available, because autoscalers would take their absence for an empty backlog.
-func (s *API) Overview(ctx context.Context, c *service.Client, d Details, configs bool) (Overview, error) {
-	o := Overview{Now: time.Now().UTC(), stats: stats{Accounts: 1, API: s.calls()}, Meta: s.streams.Controller()}
+func (s *API) Overview(ctx context.Context, c *service.Client, opt OverviewOptions) (o Overview, failure error) {
+	o = Overview{Now: time.Now().UTC(), Meta: s.MetaCluster(), Total: 1}
 	var all []streamDetail
 	elsewhere := coordinators{api: s, client: c}
 	for _, name := range s.streams.For("").Topics(c, "") {
 		info, consumers, fault := s.streams.For(name).StreamWithConsumers(ctx, c, name, elsewhere.consumers)
-		switch {
-		case fault == streams.ErrNoStream: // it was deleted in the meantime
+		if fault == streams.ErrNoStream { // it was deleted in the meantime
 			continue
-		case fault.IsOffline():
+		}
+		if fault != nil {
 			o.Missing = append(o.Missing, address.Fold(name))
-			continue
-		case fault != nil:
-			return o, fmt.Errorf("list the consumers of %s: %w", name, fault)
-		}
-		o.Streams++
-		o.Consumers += info.State.Consumers
-		o.Messages += info.State.Messages
-		o.Bytes += info.State.Bytes
-		if d < StreamDetails {
+			if failure == nil && !fault.IsOffline() {
+				failure = fmt.Errorf("list the consumers of %s: %w", name, fault)
+			}
 			continue
 		}
-		one := streamDetail{Name: info.Config.Name, Created: info.Created, Cluster: info.Cluster, State: info.State}
-		if configs {
+		one := streamDetail{
+			Name: info.Config.Name, Created: info.Created, Cluster: info.Cluster, State: info.State, Sources: info.Sources, Consumers: consumers,
+		}
+		isLed := o.count(&one, opt.Server)
+		if opt.Configs {
 			one.Config = &info.Config
 		}
-		if d >= ConsumerDetails {
-			one.Consumers = consumers
+		if opt.Details < ConsumerDetails {
+			one.Consumers = nil
 		}
-		all = append(all, one)
+		if opt.Details >= StreamDetails && (isLed || !opt.OnlyLed) {
+			all = append(all, one)
+		}
 	}
-	o.Storage, o.Total = o.Bytes, 1
-	if d >= AccountDetails {
-		o.Accounts = []account{{Name: accountName, ID: accountName, stats: o.stats, Streams: all}}
+	o.Stats = s.Stats(o.Bytes)
+	if opt.Details >= AccountDetails {
+		o.Accounts = []account{{Name: Account, ID: Account, Stats: o.Stats, Streams: all}}
 	}
-	return o, nil
+	return o, failure
+}
+
+// count adds a stream to the totals, and reports whether server leads it. Without a cluster, it makes server the leader,
+// because nats-surveyor has an option that selects only the leaders' numbers.
+func (o *Overview) count(one *streamDetail, server string) (isLed bool) {
+	alone := &streams.ClusterInfo{Leader: server}
+	o.Streams++
+	o.Consumers += one.State.Consumers
+	o.Messages += one.State.Messages
+	o.Bytes += one.State.Bytes
+	for i := range one.Consumers {
+		consumer := &one.Consumers[i]
+		consumer.Cluster = cmp.Or(consumer.Cluster, alone)
+		if consumer.Cluster.Leader == server {
+			o.ConsumersLed++
+		}
+	}
+	one.Cluster = cmp.Or(one.Cluster, alone)
+	if one.Cluster.Leader != server {
+		return false
+	}
+	o.StreamsLed++
+	return true
 }

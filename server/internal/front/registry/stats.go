@@ -35,7 +35,8 @@ type ConnStats struct {
 	ClientVersion     string
 	Start, LastActive time.Time
 	Subscriptions     int
-	Pending           int // bytes that wait to be sent
+	Subjects          func() []string // lists those of the subscriptions; nil: the protocol has none
+	Pending           int             // bytes that wait to be sent
 	Traffic
 }
 

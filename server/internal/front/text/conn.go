@@ -164,6 +164,7 @@ func (c *conn) serve(refusal *errcode.Error) {
 		reason = ended
 	}
 	c.awaitAllCreations() // a client may close its connection without waiting for their answers
+	c.awaitSurveys()
 	c.halt()
 	c.endTransaction()
 	c.subs.endAll()

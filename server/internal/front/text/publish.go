@@ -33,7 +33,8 @@ type publisher struct {
 
 	chains map[string]*chain // newest chain of PRODUCE requests, by address
 
-	creations []*creation // oldest first; some may have ended
+	creations []*creation   // oldest first; some may have ended
+	surveys   chan struct{} // an element for each monitoring request that waits for other brokers; nil before the first
 
 	transaction *transaction    // nil: none is open
 	holder      *service.Holder // nil before the first transaction
@@ -78,6 +79,11 @@ func (c *conn) publish(cmd *line.Command) *errcode.Error {
 	}
 	if !isSend && (jetstream.IsAck(addr.Topic) || jsapi.IsAPI(addr.Topic)) {
 		if taken, err := c.publishJetStream(cmd, addr.Topic); taken {
+			return err
+		}
+	}
+	if len(reply) > 0 && !isSend {
+		if taken, err := c.publishMonitoring(cmd, addr.Topic); taken {
 			return err
 		}
 	}

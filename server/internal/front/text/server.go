@@ -22,6 +22,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
+	"github.com/trunkline-mq/trunkline/server/internal/front/natsmonitor"
 	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
 	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -33,9 +34,10 @@ import (
 type Options struct {
 	Service      *service.Service
 	JetStream    *jsapi.API
-	Budget       *budget.Budget     // memory that all connections together may use for pending data
-	Registry     *registry.Registry // of the connections of all protocols
-	Tuning       Tuning             // initial values; Tune changes them
+	Monitor      *natsmonitor.Monitor // nil: the requests below $SYS.REQ are ordinary messages
+	Budget       *budget.Budget       // memory that all connections together may use for pending data
+	Registry     *registry.Registry   // of the connections of all protocols
+	Tuning       Tuning               // initial values; Tune changes them
 	Limits       line.Limits
 	Publish      time.Duration // how long a publish may wait for its outcome; 0: for ever
 	PingInterval time.Duration // silence after which a client gets a PING; 0: never

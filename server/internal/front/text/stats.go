@@ -36,5 +36,14 @@ func (c *conn) Stats() registry.ConnStats {
 		one.Name, one.Lang, one.ClientVersion = by.Name, by.Lang, by.Version
 	}
 	_, one.Subscriptions = c.subs.find(nil)
+	one.Subjects = c.subs.subjects
 	return one
+}
+
+// subjects returns the subject of each subscription.
+func (l *subscriptions) subjects() (all []string) {
+	for _, s := range l.list() {
+		all = append(all, string(s.From.Topic))
+	}
+	return all
 }

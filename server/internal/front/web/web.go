@@ -139,9 +139,6 @@ func answerProbe(w http.ResponseWriter, fault error) {
 	}
 }
 
-// ErrNotReady replaces a reason that a stranger must not see.
-var ErrNotReady = errors.New("not ready; the server's log has the reason")
-
 // Warnings is the result of a broker that serves, but has problems. /readyz lists them, and answers 200, because taking
 // the broker out of service would not help.
 type Warnings []string

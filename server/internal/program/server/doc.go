@@ -28,7 +28,7 @@
 //	 ├── roster.Roster: follows the leaders of __groups and the slots; replaces each coordinator after its term
 //	 ├── coordinator.Coordinator, one per coordinator partition: loads groups, watches topics, writes __groups; timers look after groups
 //	 │    └── coordinator.sender.run: one per group with queue subscriptions
-//	 ├── streams.Role: one streams.Service per coordinator partition and term, which keeps limits, pushes and sends advisories
+//	 ├── streams.Role: sends advisories; one streams.Service per coordinator partition and term, which keeps limits and pushes
 //	 ├── service.Service.Run: reports new topics to subscriptions; two more follow the users and record the history
 //	 │    └── waitlist: one per topic with waiting subscriptions
 //	 ├── subjectindex.Set.Follow: indexes the topics that record subjects

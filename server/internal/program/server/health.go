@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 // health holds the result of /readyz.
@@ -34,7 +35,7 @@ func (h *health) now(probe web.Probe) error {
 	if _, serves := errors.AsType[web.Warnings](err); serves {
 		return web.Warnings{"there are problems, which trunkline doctor shows"}
 	}
-	return web.ErrNotReady
+	return service.ErrNotReady
 }
 
 // readiness returns the result of /readyz for a broker that has started.

@@ -32,13 +32,13 @@ func (s *Server) serveHTTP() {
 }
 
 // addMonitoring serves the metrics, the monitoring pages of NATS, and the profiles.
-func (s *Server) addMonitoring(identity text.Identity, start time.Time) {
+func (s *Server) addMonitoring(identity text.Identity) {
 	if s.http == nil {
 		return
 	}
 	source := monitor.Source{
-		Service: s.service, JetStream: s.jetStream, Clients: s.registry, Identity: identity, Address: s.opt.Listeners.Clients.Addr().String(),
-		Start: start, Writes: s.writes, Certificates: s.certs.validities, Logger: s.log,
+		Service: s.service, NATS: s.monitor, Clients: s.registry, Identity: identity,
+		Writes: s.writes, Certificates: s.certs.validities, Logger: s.log,
 	}
 	if len(s.opt.Listeners.Kafka) > 0 {
 		source.Kafka = s.kafka.Counts

@@ -15,9 +15,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/cluster/balance"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
-	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
 	"github.com/trunkline-mq/trunkline/server/internal/front/kafka"
+	"github.com/trunkline-mq/trunkline/server/internal/front/natsmonitor"
 	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
@@ -37,6 +37,7 @@ type layers struct {
 	streams   *streams.Role
 	budget    *budget.Budget
 	jetStream *jsapi.API
+	monitor   *natsmonitor.Monitor
 	clients   *text.Server
 	kafka     *kafka.Server
 	registry  *registry.Registry
@@ -46,8 +47,9 @@ type layers struct {
 }
 
 // newLayers connects the parts and starts their background work. It completes the options with the parts.
-func newLayers(cfg config.Config, data *datadir.Dir, o service.Options, front text.Options) *layers {
+func newLayers(cfg config.Config, o service.Options, front text.Options, self natsmonitor.Server) *layers {
 	b, log := o.Broker, o.Logger
+	data := b.Data()
 	l := &layers{subjects: subjectindex.NewSet(data.FS, filepath.Join(data.Path, "index"), log), router: live.NewRouter(), budget: b.Budget(),
 		registry: new(registry.Registry), balancer: o.Balancer}
 	l.subjects.Follow(func() []subjectindex.Topic { return recordingTopics(b) })
@@ -58,6 +60,8 @@ func newLayers(cfg config.Config, data *datadir.Dir, o service.Options, front te
 	l.streams = streams.NewRole(streams.Options{Service: l.service, Broker: b, Groups: l.groups, Subjects: l.subjects, Router: l.router, Logger: log})
 	l.jetStream = jsapi.New(l.service, l.streams, front.Peers, log)
 	front.Service, front.JetStream, front.Budget, front.Registry = l.service, l.jetStream, l.budget, l.registry
+	l.monitor = natsmonitor.New(natsmonitor.Options{Service: l.service, JetStream: l.jetStream, Clients: l.registry, TLS: front.TLS, Server: self})
+	front.Monitor = l.monitor
 	l.clients = text.NewServer(front)
 	l.kafka = kafka.NewServer(kafka.Options{Service: l.service, Registry: l.registry, Budget: l.budget, TLS: front.TLS, Publish: front.Publish, Logger: log})
 	l.tune(cfg, log)
@@ -82,7 +86,12 @@ func (l *layers) tune(cfg config.Config, log *slog.Logger) {
 	l.budget.SetMax(int64(total))
 	l.kafka.Tune(kafka.Tuning{Pending: limits.Pending, PendingTotal: total, WriteDeadline: limits.WriteDeadline, LoginTimeout: cfg.Auth.Timeout})
 	l.jetStream.Tune(limits.Pending)
-	l.registry.SetMax(connections(cfg, log))
+	connectionsMax := connections(cfg, log)
+	l.registry.SetMax(connectionsMax)
+	l.monitor.Tune(natsmonitor.Limits{
+		Connections: connectionsMax, Subscriptions: limits.Subscriptions, ControlLine: limits.ControlLine, Payload: limits.Payload,
+		Pending: limits.Pending, PingInterval: limits.PingInterval, WriteDeadline: limits.WriteDeadline,
+	})
 	l.clients.Tune(text.Tuning{Pending: limits.Pending, WriteDeadline: limits.WriteDeadline, Subscriptions: limits.Subscriptions,
 		LoginTimeout: cfg.Auth.Timeout})
 }

@@ -56,6 +56,7 @@ func (s *Server) reportProblems(ctx context.Context) {
 		found.Expiring, found.Expired = s.certs.problems(time.Now())
 		found.OpenStore, found.OpenStoreIsNote = store.Warning, store.isNote(s.service.Gate().HasUsers())
 		found.Memory = broker.Memory{Used: processBytes(), Limit: s.opt.Config.Limits.Memory}
+		found.ServedMonitoring = s.monitor.IsServedByClient()
 		s.service.Sources().Report(&found)
 		b.Health().Report(found)
 	}

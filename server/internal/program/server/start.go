@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/cluster"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/front/kafka"
+	"github.com/trunkline-mq/trunkline/server/internal/front/natsmonitor"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
@@ -40,7 +41,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 		return context.Cause(ctx)
 	}
 	identity := s.newIdentity()
-	if err := s.startLayers(identity); err != nil {
+	if err := s.startLayers(identity, begin); err != nil {
 		return err
 	}
 	if err := s.addFirstAdmin(ctx, s.cfg.Auth, s.broker.Users().Current()); err != nil {
@@ -50,7 +51,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 	for _, w := range s.accessWarnings(s.broker.Users().Current()) {
 		s.log.Warn(w.What, "do", w.Fix)
 	}
-	s.addMonitoring(identity, begin)
+	s.addMonitoring(identity)
 	s.serveClients()
 	s.bridges.apply(s.cfg.Links)
 	s.watchProblems()
@@ -127,7 +128,7 @@ func (s *Server) startBroker(ctx context.Context) error {
 }
 
 // startLayers adds the layers above the broker, which have no clients yet.
-func (s *Server) startLayers(identity text.Identity) error {
+func (s *Server) startLayers(identity text.Identity, start time.Time) error {
 	ports := s.opt.Listeners
 	socket, err := s.launcher.Listen()
 	if err != nil {
@@ -149,7 +150,9 @@ func (s *Server) startLayers(identity text.Identity) error {
 		services.CheckSchemas = registry.Check
 		s.stopLater(registry.Close)
 	}
+	self := natsmonitor.Server{ID: identity.ServerID, Name: identity.Name, Address: ports.Clients.Addr().String(), Start: start}
 	if s.node != nil {
+		self.Cluster = identity.Cluster
 		front.Peers = s.node
 		services.Forwarder = text.Forwarder{Peers: s.node}
 		services.Balancer = s.node.Balancer(s.broker)
@@ -157,7 +160,7 @@ func (s *Server) startLayers(identity text.Identity) error {
 	if s.quorum != nil {
 		front.Peers = votingPeers{s.node, s.quorum}
 	}
-	s.layers = newLayers(s.cfg, s.data, services, front)
+	s.layers = newLayers(s.cfg, services, front, self)
 	s.stopLater(s.layers.close)
 	audience := map[string]web.Audience{"true": web.Everybody, "localhost": web.LoopbackHost}[s.cfg.Auth.OpenHTTP]
 	s.gate = web.NewGate(web.GateOptions{

@@ -23,6 +23,7 @@ type Audit struct {
 	refusals, logins *kind
 	changes          *sync.Map // of *kind, by user
 	admissions       *admissions
+	onFailedLogin    *atomic.Pointer[func(Actor)]
 }
 
 // admissions remembers the recorded logins, because every HTTP request logs in. It starts again after admissionsTime or
@@ -71,11 +72,12 @@ const (
 
 func newAudit(log *slog.Logger) Audit {
 	return Audit{
-		log:        log,
-		changes:    new(sync.Map),
-		admissions: &admissions{kind: kind{event: "login", limit: rate.NewLimiter(changeRate, changeBurst)}},
-		refusals:   &kind{event: "refused", limit: rate.NewLimiter(failureRate, failureBurst)},
-		logins:     &kind{event: "login failed", limit: rate.NewLimiter(failureRate, failureBurst)},
+		log:           log,
+		changes:       new(sync.Map),
+		onFailedLogin: new(atomic.Pointer[func(Actor)]),
+		admissions:    &admissions{kind: kind{event: "login", limit: rate.NewLimiter(changeRate, changeBurst)}},
+		refusals:      &kind{event: "refused", limit: rate.NewLimiter(failureRate, failureBurst)},
+		logins:        &kind{event: "login failed", limit: rate.NewLimiter(failureRate, failureBurst)},
 	}
 }
 
@@ -94,6 +96,16 @@ func (a Audit) Changed(by Actor, request string, failure errcode.Code) {
 // Refused records a request that lacks a permission.
 func (a Audit) Refused(by Actor, err *errcode.Error) {
 	a.record(a.refusals, by, "reason", errcode.Clean(err.What))
+}
+
+// OnFailedLogin makes the audit call report for each failed login, also if the log leaves it out. report must not block.
+func (a Audit) OnFailedLogin(report func(Actor)) { a.onFailedLogin.Store(&report) }
+
+func (a Audit) loginFailed(by Actor, details ...any) {
+	a.record(a.logins, by, details...)
+	if report := a.onFailedLogin.Load(); report != nil {
+		(*report)(by)
+	}
 }
 
 // admitted records a login through the auth plugin, unless it repeats a recent login from the same host.

@@ -194,7 +194,7 @@ func (g *Gate) logIn(ctx context.Context, address string, p access.Proof, curren
 	if !p.HasSecret() { // nothing to guess or to compute
 		verify()
 	} else if err := g.checks.run(ctx, address, verify); err != nil {
-		g.record(g.logins, Actor{Address: address}, "reason", "too many logins")
+		g.loginFailed(Actor{Address: address}, "reason", "too many logins")
 		return Login{}, errTooMany
 	}
 	switch {
@@ -211,7 +211,7 @@ func (g *Gate) logIn(ctx context.Context, address string, p access.Proof, curren
 	if u != nil {
 		name = u.Name
 	}
-	g.record(g.logins, Actor{User: name, Address: address}, "reason", why.Error())
+	g.loginFailed(Actor{User: name, Address: address}, "reason", why.Error())
 	if !p.HasSecret() && p.Certificate == nil {
 		return Login{}, access.ErrNoLogin
 	}
@@ -220,7 +220,7 @@ func (g *Gate) logIn(ctx context.Context, address string, p access.Proof, curren
 
 // RefuseLogin records a login that fails before any check of its credentials, and returns the error.
 func (g *Gate) RefuseLogin(address string, err *errcode.Error) *errcode.Error {
-	g.record(g.logins, Actor{Address: address}, "reason", err.What)
+	g.loginFailed(Actor{Address: address}, "reason", err.What)
 	return err
 }
 

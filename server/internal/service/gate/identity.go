@@ -87,7 +87,7 @@ func (g *Gate) admit(ctx context.Context, address string, v verdict) (Login, *er
 	if v.owner.Note != "" {
 		details = append(details, "note", v.owner.Note)
 	}
-	g.record(g.logins, v.login.Actor(address), details...)
+	g.loginFailed(v.login.Actor(address), details...)
 	if v.refusal == ErrWrong {
 		_ = g.checks.run(ctx, address, func() bool { return false }) // delays the next guess, as a full lane does too
 	}

@@ -18,7 +18,7 @@ func TestEveryBrokerShowsConsumersAndForwardsAdvisories(t *testing.T) {
 		brokers := sim.Start(t, scenario.Options(3)).Brokers
 		js, err := scenario.NewJetStream(scenario.DialNATS(t, brokers[0]))
 		scenario.Must(t, err)
-		events, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "EVENTS", Subjects: []string{"$JS.EVENT.ADVISORY.>"}})
+		events, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "EVENTS", Subjects: []string{"$JS.EVENT.ADVISORY.CONSUMER.MSG_TERMINATED.>"}})
 		scenario.Must(t, err)
 		_, err = js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "W", Retention: jetstream.WorkQueuePolicy})
 		scenario.Must(t, err)

@@ -169,7 +169,7 @@ func TestOnePendingMessageKeepsTheOrder(t *testing.T) {
 func TestAdvisoriesAreSentAndRecorded(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
-		_, events := scenario.CreateStream(t, s, jetstream.StreamConfig{Name: "EVENTS", Subjects: []string{"$JS.EVENT.ADVISORY.CONSUMER.>"}})
+		_, events := scenario.CreateStream(t, s, jetstream.StreamConfig{Name: "EVENTS", Subjects: []string{"$JS.EVENT.ADVISORY.CONSUMER.*.*.c"}})
 		js, made := scenario.CreateStream(t, s, jetstream.StreamConfig{Name: "S"})
 		sub, err := js.Conn().SubscribeSync("$JS.EVENT.ADVISORY.CONSUMER.*.S.c")
 		scenario.Must(t, err)
@@ -179,7 +179,7 @@ func TestAdvisoriesAreSentAndRecorded(t *testing.T) {
 		scenario.Must(t, scenario.PullOne(t, c).TermWithReason("bad"))
 		scenario.PullOne(t, c)
 		recorded := scenario.CreateConsumer(t, events, jetstream.ConsumerConfig{})
-		for i, event := range []string{"MSG_TERMINATED", "MAX_DELIVERIES"} {
+		for i, event := range []string{"CREATED", "MSG_TERMINATED", "MAX_DELIVERIES"} {
 			stored := scenario.PullOne(t, recorded)
 			m, err := sub.NextMsg(harness.Patience)
 			scenario.Must(t, err)
@@ -187,7 +187,7 @@ func TestAdvisoriesAreSentAndRecorded(t *testing.T) {
 				Seq int `json:"stream_seq"`
 			}
 			scenario.Must(t, json.Unmarshal(m.Data, &got))
-			if !strings.Contains(m.Subject, event) || got.Seq != i+1 || stored.Subject() != m.Subject || string(stored.Data()) != string(m.Data) {
+			if !strings.Contains(m.Subject, event) || got.Seq != i || stored.Subject() != m.Subject || string(stored.Data()) != string(m.Data) {
 				t.Errorf("got %s %s, recorded %s %s", m.Subject, m.Data, stored.Subject(), stored.Data())
 			}
 		}

@@ -1,121 +1,154 @@
 package streams
 
 import (
-	"encoding/json"
-	"log/slog"
-	"sync"
+	"context"
+	"reflect"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/protocol/address"
-	"github.com/trunkline-mq/trunkline/protocol/jetstream"
-	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
-// advisoriesMax limits the advisories that wait to be sent. One consumer can give up so many records at once. Further
-// advisories are dropped with a warning.
-const advisoriesMax = maxAckLimit
-
-// advisories is the queue of sendAdvisories.
-type advisories struct {
-	mu      sync.Mutex
-	waiting []coordinator.GivenUp
-	dropped int
-	wake    chan struct{} // one element: waiting is not empty
+// Event has the fields of all advisories.
+type Event struct {
+	Type string    `json:"type"`
+	ID   string    `json:"id"`
+	Time time.Time `json:"timestamp"`
 }
 
-// advisory is the JSON of an advisory about one message.
+// NewEvent returns the first fields of an advisory with a schema of NATS.
+func NewEvent(schema string) Event { return Event{schema, datadir.RandomID()[:22], time.Now().UTC()} }
+
+// advisory has the fields of JetStream's advisories that say what they are about.
 type advisory struct {
-	Type        string    `json:"type"`
-	ID          string    `json:"id"`
-	Time        time.Time `json:"timestamp"`
-	Stream      string    `json:"stream"`
-	Consumer    string    `json:"consumer"`
-	ConsumerSeq uint64    `json:"consumer_seq,omitempty"`
-	StreamSeq   uint64    `json:"stream_seq"`
-	Deliveries  int       `json:"deliveries"`
-	Reason      string    `json:"reason,omitempty"`
+	Event
+	Stream   string `json:"stream,omitempty"`
+	Consumer string `json:"consumer,omitempty"`
+}
+
+func newAdvisory(kind, stream, consumer string) advisory {
+	return advisory{NewEvent("io.nats.jetstream.advisory.v1." + kind), stream, consumer}
+}
+
+type deliveryAdvisory struct {
+	advisory
+	ConsumerSeq uint64 `json:"consumer_seq,omitempty"`
+	StreamSeq   uint64 `json:"stream_seq"`
+	Deliveries  int    `json:"deliveries"`
+	Reason      string `json:"reason,omitempty"`
+}
+
+type actionAdvisory struct {
+	advisory
+	Action string `json:"action"`
+}
+
+type pauseAdvisory struct {
+	advisory
+	Paused bool      `json:"paused"`
+	Until  time.Time `json:"pause_until,omitzero"`
+}
+
+type electionAdvisory struct {
+	advisory
+	Leader    string     `json:"leader"`
+	Replicas  []PeerInfo `json:"replicas"`
+	Cluster   string     `json:"cluster,omitempty"`   // only for the controller
+	Partition int        `json:"partition,omitempty"` // NATS has no such field
+}
+
+func newElection(about advisory, led *ClusterInfo) electionAdvisory {
+	return electionAdvisory{advisory: about, Leader: led.Leader, Replicas: append([]PeerInfo{}, led.Replicas...)}
+}
+
+// adviseEvent sends the advisory for an event of this broker.
+func (r *Role) adviseEvent(e broker.Event) {
+	switch e.Kind {
+	case broker.TopicCreated:
+		r.adviseStream(e.Topic, "CREATED", "create")
+	case broker.TopicAltered:
+		r.adviseStream(e.Topic, "UPDATED", "modify")
+	case broker.TopicDeleted:
+		r.adviseStream(e.Topic, "DELETED", "delete")
+	case broker.LeaderElected:
+		stream := streamName(e.Topic)
+		r.advisories.add(access.StreamAdvisories+"LEADER_ELECTED."+stream, func(ctx context.Context) any {
+			led := r.ledBy(r.opt.Broker.ID())
+			led.Replicas = r.followersOf(ctx, e.Topic, int(e.Partition))
+			a := newElection(newAdvisory("stream_leader_elected", stream, ""), led)
+			a.Partition = int(e.Partition)
+			return a
+		})
+	case broker.ControllerElected:
+		r.advisories.add(access.ControllerAdvisory, func(context.Context) any {
+			led := r.ledBy(r.opt.Broker.ID())
+			led.Replicas = r.otherBrokers()
+			a := newElection(newAdvisory("domain_leader_elected", "", ""), led)
+			a.Cluster = led.Name
+			return a
+		})
+	}
+}
+
+func (r *Role) adviseStream(t *broker.Topic, event, action string) {
+	stream := streamName(t)
+	r.advisories.add(access.StreamAdvisories+event+"."+stream, func(context.Context) any {
+		return actionAdvisory{newAdvisory("stream_action", stream, ""), action}
+	})
+}
+
+// adviseConsumer sends an advisory about a consumer. complete adds the fields of its kind.
+func (s *Service) adviseConsumer(id consumerID, event, kind string, complete func(advisory) any) {
+	stream := address.Fold(id.topic)
+	s.role.advisories.add(access.ConsumerAdvisories+event+"."+stream+"."+id.name, func(context.Context) any {
+		return complete(newAdvisory(kind, stream, id.name))
+	})
 }
 
 // GaveUp implements coordinator.Streams.
 func (s *Service) GaveUp(g coordinator.GivenUp) {
-	q := &s.advisories
-	q.mu.Lock()
-	if len(q.waiting) < advisoriesMax {
-		q.waiting = append(q.waiting, g)
-	} else {
-		q.dropped++
-	}
-	q.mu.Unlock()
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
-}
-
-// sendAdvisories publishes the advisories until the term ends.
-func (s *Service) sendAdvisories() {
-	q := &s.advisories
-	for s.ctx.Err() == nil {
-		select {
-		case <-q.wake:
-		case <-s.ctx.Done():
-		}
-		q.mu.Lock()
-		all, dropped := q.waiting, q.dropped
-		q.waiting, q.dropped = nil, 0
-		q.mu.Unlock()
-		if dropped > 0 {
-			s.log.Warn("advisories were dropped, because too many were waiting", "advisories", dropped)
-		}
-		for _, g := range all {
-			s.advise(g)
-		}
-	}
-}
-
-// advise sends one advisory to the subscribers, and to the topic that records its subject.
-func (s *Service) advise(g coordinator.GivenUp) {
 	event, kind := "MAX_DELIVERIES", "max_deliver"
 	if g.Terminated {
 		event, kind = "MSG_TERMINATED", "terminated"
 	}
-	a := advisory{
-		Type: "io.nats.jetstream.advisory.v1." + kind, ID: datadir.RandomID()[:22], Time: time.Now().UTC(), Stream: address.Fold(g.Topic), Consumer: g.Consumer,
-		ConsumerSeq: g.Last.Consumer, StreamSeq: g.Last.Stream, Deliveries: g.Deliveries, Reason: g.Reason,
-	}
-	subject := "$JS.EVENT.ADVISORY.CONSUMER." + event + "." + a.Stream + "." + a.Consumer
-	text, _ := json.Marshal(a) // cannot fail for fields of these types
-	s.reply(subject, nil, text)
-	t, _ := s.broker.Topics().Recorder([]byte(subject))
-	if t == nil {
+	s.adviseConsumer(consumerID{g.Topic, g.Consumer}, event, kind, func(a advisory) any {
+		return deliveryAdvisory{a, g.Last.Consumer, g.Last.Stream, g.Deliveries, g.Reason}
+	})
+}
+
+// Changed implements coordinator.Streams. As in a cluster of NATS servers, an altered consumer is reported as created.
+func (s *Service) Changed(before, after *coordinator.StreamConsumer) {
+	if after == nil {
+		s.adviseConsumer(consumerID{before.Topic, before.Name}, "DELETED", "consumer_action", func(a advisory) any { return actionAdvisory{a, "delete"} })
 		return
 	}
-	r := record.Record{Timestamp: a.Time.UnixMilli(), Value: text}
-	jetstream.SetSubject(&r, []byte(subject))
-	done := recording{s.log, subject}
-	id, err := t.Choose(s.ctx, r.Key)
-	var to *commitlog.Partition
-	if err == nil {
-		to, err = t.Partition(id)
+	id := consumerID{after.Topic, after.Name}
+	if before != nil {
+		was, now := storedOf(before).Config, storedOf(after).Config
+		if until := now.PauseUntil; !until.Equal(was.PauseUntil) {
+			s.adviseConsumer(id, "PAUSE", "consumer_pause", func(a advisory) any { return pauseAdvisory{a, until.After(a.Time), until} })
+			return
+		}
+		if sameConsumer(was, now) && reflect.DeepEqual(before.Settings, after.Settings) {
+			return
+		}
 	}
-	if err == nil {
-		err = to.Publish(s.ctx.Done(), &r, done)
-	}
-	done.Resolved(commitlog.Outcome{Err: err})
+	s.adviseConsumer(id, "CREATED", "consumer_action", func(a advisory) any { return actionAdvisory{a, "create"} })
 }
 
-// recording gets the outcome of storing an advisory.
-type recording struct {
-	log     *slog.Logger
-	subject string
-}
-
-// Resolved logs a failure.
-func (r recording) Resolved(o commitlog.Outcome) {
-	if o.Err != nil {
-		r.log.Warn("an advisory was not recorded", "subject", r.subject, "err", o.Err)
+// adviseElection reports that this broker has become the coordinator of its consumers.
+func (s *Service) adviseElection() {
+	led := s.role.ledBy(s.broker.ID())
+	if led == nil {
+		return
+	}
+	all, _ := s.groups.StreamConsumers(s.ctx) // it fails only if the term has ended
+	for _, g := range all {
+		if g.Inherited && !s.isForgotten(&g) {
+			s.adviseConsumer(consumerID{g.Topic, g.Name}, "LEADER_ELECTED", "consumer_leader_elected", func(a advisory) any { return newElection(a, led) })
+		}
 	}
 }

@@ -1,11 +1,13 @@
 package streams
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
@@ -30,28 +32,46 @@ type PeerInfo struct {
 	Lag     int64         `json:"lag,omitempty"`
 }
 
-// clusterOf describes the replicas of a stream's first partition, or returns nil if there is no cluster.
+// clusterOf names the leader of a stream's first partition, or returns nil if there is no cluster. The replicas are those
+// of the first partition that lacks one, so that the checks of NATS tools cover all partitions.
 func (s *Service) clusterOf(ctx context.Context, t *broker.Topic) *ClusterInfo {
 	leader, _ := t.Leader(0)
 	info := s.role.ledBy(leader)
-	a, ok := t.Assignment(0)
-	if info == nil || !ok || len(a.Replicas) < 2 {
-		return info
+	if info == nil {
+		return nil
 	}
-	followers := s.broker.Peers().Followers(ctx, leader, catalog.PartID{TopicID: t.Meta.ID})
-	state, _ := s.broker.Peers().State()
+	shown := 0
+	for id := range int(t.Meta.Partitions) {
+		if len(t.Lagging(id)) > 0 {
+			shown = id
+			break
+		}
+	}
+	info.Replicas = s.role.followersOf(ctx, t, shown)
+	return info
+}
+
+// followersOf describes the followers of a partition.
+func (r *Role) followersOf(ctx context.Context, t *broker.Topic, partition int) (all []PeerInfo) {
+	a, ok := t.Assignment(partition)
+	if !ok || len(a.Replicas) < 2 {
+		return nil
+	}
+	peers := r.opt.Broker.Peers()
+	followers := peers.Followers(ctx, a.Leader, catalog.PartID{TopicID: t.Meta.ID, Partition: partition})
+	state, _ := peers.State()
 	for _, id := range a.Replicas {
-		if id == leader {
+		if id == a.Leader {
 			continue
 		}
 		f := followers[id]
 		if f.Silence == 0 { // the leader is new, or has not answered
 			f.IsCurrent = slices.Contains(a.InSyncBrokers(), id)
 		}
-		isUp := slices.ContainsFunc(state.Members, func(m broker.Member) bool { return m.ID == id && m.Registered && m.Down == nil })
-		info.Replicas = append(info.Replicas, PeerInfo{Name: ServerName(id), Current: f.IsCurrent && isUp, Offline: !isUp, Active: f.Silence, Lag: f.Lag})
+		isUp := slices.ContainsFunc(state.Members, func(m broker.Member) bool { return m.ID == id && m.Runs() })
+		all = append(all, PeerInfo{Name: ServerName(id), Current: f.IsCurrent && isUp, Offline: !isUp, Active: f.Silence, Lag: f.Lag})
 	}
-	return info
+	return all
 }
 
 // ledBy returns the ClusterInfo with a leader, or nil if there is no cluster.
@@ -66,8 +86,61 @@ func (r *Role) ledBy(id int32) *ClusterInfo {
 	return info
 }
 
-// Controller names the controller, or returns nil if there is no cluster.
-func (r *Role) Controller() *ClusterInfo {
-	state, _ := r.opt.Broker.Peers().State()
-	return r.ledBy(state.Controller)
+// MetaCluster describes the brokers as NATS describes the servers that store its metadata.
+type MetaCluster struct {
+	ClusterInfo
+	Size   int `json:"cluster_size,omitempty"`
+	Quorum int `json:"quorum_needed,omitempty"` // of the voters; 0: the metadata store is external
+}
+
+// MetaCluster returns nil if there is no cluster. The leader is the controller, but there is none while the controller
+// or the metadata store cannot be reached. As in NATS, a broker lists the others only if no other broker is the leader.
+func (r *Role) MetaCluster() *MetaCluster {
+	b := r.opt.Broker
+	state, joined := b.Peers().State()
+	if !joined {
+		return nil
+	}
+	leader := state.Controller
+	if state.Away != nil || !b.Peers().Reaches(leader) {
+		leader = catalog.NoBroker
+	}
+	meta := &MetaCluster{ClusterInfo: *r.ledBy(leader), Size: len(state.Members)}
+	if votes := slices.DeleteFunc(slices.Clone(state.Voters), func(v metadata.Voter) bool { return v.Joining }); len(votes) > 0 {
+		meta.Quorum = len(votes)/2 + 1
+	}
+	if leader == b.ID() || leader == catalog.NoBroker {
+		meta.Replicas = r.otherBrokers()
+	}
+	return meta
+}
+
+// otherBrokers describes the other brokers. A broker is current if it runs, its vote counts, and its replicas are in sync.
+// The list includes this broker while it is not current, because NATS has no other place for a leader that lags.
+func (r *Role) otherBrokers() (all []PeerInfo) {
+	b := r.opt.Broker
+	state, _ := b.Peers().State()
+	traffic := b.Peers().Traffic()
+	isBehind := make(map[int32]bool)
+	for _, v := range state.Voters {
+		isBehind[v.Broker] = !v.Running && !v.Joining
+	}
+	for _, t := range b.Topics().All() {
+		for partition := range int(t.Meta.Partitions) {
+			for _, id := range t.Lagging(partition) {
+				isBehind[id] = true
+			}
+		}
+	}
+	for _, m := range state.Members {
+		if m.ID == b.ID() && !isBehind[m.ID] {
+			continue
+		}
+		one := PeerInfo{Name: ServerName(m.ID), Current: m.Runs() && !isBehind[m.ID], Offline: !m.Runs()}
+		if seen := cmp.Or(traffic[m.ID].LastReceived, m.Absent); !seen.IsZero() {
+			one.Active = time.Since(seen)
+		}
+		all = append(all, one)
+	}
+	return all
 }

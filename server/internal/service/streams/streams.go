@@ -40,6 +40,7 @@ type Role struct {
 	tasks       taskset.Set
 	lastCourier atomic.Uint64
 	tallies     tallies
+	advisories  *advisories
 
 	mu       iolock.Mutex
 	services map[*roster.Partition]*Service // of the present terms
@@ -48,6 +49,14 @@ type Role struct {
 // NewRole starts the background work: limits, push consumers and advisories.
 func NewRole(o Options) *Role {
 	r := &Role{opt: o, stop: make(chan struct{}), services: make(map[*roster.Partition]*Service)}
+	r.advisories = newAdvisories(o)
+	ctx, cancel := context.WithCancel(context.Background())
+	r.tasks.Go(func() { r.advisories.run(ctx) })
+	r.tasks.Go(func() {
+		<-r.stop
+		cancel()
+	})
+	o.Broker.OnEvent(r.adviseEvent)
 	r.at(o.Groups.Partitions()[0])
 	r.tasks.Go(r.runRepublishers)
 	r.tasks.Go(func() {
@@ -127,13 +136,12 @@ type Service struct {
 	cancel context.CancelFunc
 	tasks  taskset.Set
 
-	joining    iolock.Mutex // held while a courier joins its group
-	making     iolock.Mutex // held while a consumer of a work queue is created
-	changing   iolock.Mutex // held while a storedConsumer is replaced
-	altering   iolock.Mutex // held while a storedStream is replaced
-	advisories advisories
-	queues     queues
-	pushWake   chan consumerID // push consumers that are new, or have a new subscription
+	joining  iolock.Mutex // held while a courier joins its group
+	making   iolock.Mutex // held while a consumer of a work queue is created
+	changing iolock.Mutex // held while a storedConsumer is replaced
+	altering iolock.Mutex // held while a storedStream is replaced
+	queues   queues
+	pushWake chan consumerID // push consumers that are new, or have a new subscription
 
 	mu       sync.Mutex
 	couriers map[consumerID]*courier   // of consumers whose clients want messages
@@ -147,7 +155,6 @@ func newService(r *Role, h *roster.Partition) *Service {
 		couriers: make(map[consumerID]*courier), pushes: make(map[consumerID]pushConfig), pushWake: make(chan consumerID, pushWakesMax),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.advisories.wake = make(chan struct{}, 1)
 	s.queues.swept, s.queues.waiting = make(map[storage.Partition]*sweep), make(map[string][]func())
 	s.groups.SetStreams(s)
 	return s
@@ -155,7 +162,7 @@ func newService(r *Role, h *roster.Partition) *Service {
 
 // start starts the background tasks, which wait until the groups are loaded.
 func (s *Service) start() {
-	for _, task := range []func(){s.keepLimits, s.runPushes, s.sendAdvisories, s.followAccess} {
+	for _, task := range []func(){s.keepLimits, s.runPushes, s.adviseElection, s.followAccess} {
 		s.tasks.Go(func() {
 			select {
 			case <-s.groups.Loaded(): // this broker leads the coordinator partition

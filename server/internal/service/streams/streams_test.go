@@ -70,6 +70,7 @@ func withStream(t *testing.T, fields, letters string) fixture {
 	router := live.NewRouter()
 	svc := service.New(service.Options{Broker: parts.Broker, Groups: parts.Groups, Subjects: parts.Subjects, Router: router, Logger: parts.Logger})
 	role := &Role{opt: Options{svc, parts.Broker, parts.Groups, parts.Subjects, router, parts.Logger}}
+	role.advisories = newAdvisories(role.opt)
 	f := fixture{t, newService(role, parts.Groups.Partitions()[0]), svc.NewClient(access.Local, nil)}
 	t.Cleanup(f.s.close)
 	_, _, fault := f.s.CreateStream(t.Context(), f.local, streamOf(t, fields))

@@ -10,11 +10,10 @@ import (
 	"log/slog"
 	"net/http"
 	"strconv"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/tlsconf"
-	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
+	"github.com/trunkline-mq/trunkline/server/internal/front/natsmonitor"
 	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
@@ -23,25 +22,24 @@ import (
 
 // Source is what the pages show.
 type Source struct {
-	Service   *service.Service
-	JetStream *jsapi.API
-	Clients   *registry.Registry
-	Kafka     func() (requests map[string]int64, refused int64) // see kafka.Server.Counts; nil: there is no such port
-	Identity  text.Identity
-	Address   string // HOST:PORT for clients
-	Start     time.Time
-	Writes    *Writes
-	Logger    *slog.Logger
+	Service  *service.Service
+	NATS     *natsmonitor.Monitor
+	Clients  *registry.Registry
+	Kafka    func() (requests map[string]int64, refused int64) // see kafka.Server.Counts; nil: there is no such port
+	Identity text.Identity
+	Writes   *Writes
+	Logger   *slog.Logger
 
 	Certificates func() []tlsconf.Validity // nil: there are none
 }
 
 // Pages returns the handlers by their paths.
 func (s Source) Pages() map[string]http.HandlerFunc {
-	return map[string]http.HandlerFunc{
-		"/metrics": s.guard(s.metrics), "/varz": s.guard(s.varz), "/connz": s.guard(s.connz), "/subsz": s.guard(s.subsz), "/jsz": s.guard(s.jsz),
-		"/healthz": s.healthz, "/restartz": s.guard(s.restartz),
+	all := map[string]http.HandlerFunc{"/metrics": s.guard(s.metrics), "/healthz": s.healthz, "/restartz": s.guard(s.restartz)}
+	for path, page := range natsPages(s.NATS) {
+		all[path] = s.guard(page.serve)
 	}
+	return all
 }
 
 // guard refuses a page to a client that may not describe the cluster.

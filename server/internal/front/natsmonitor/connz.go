@@ -1,0 +1,199 @@
+package natsmonitor
+
+import (
+	"cmp"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
+	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// Page selects a part of a list.
+type Page struct {
+	Offset int `json:"offset"`
+	Limit  int `json:"limit"` // 0 in a request: pageLimit
+}
+
+const pageLimit = 1024
+
+// cut returns the elements of a page, and the page with its defaults.
+func cut[T any](all []T, p Page) ([]T, Page) {
+	p.Offset = max(p.Offset, 0)
+	if p.Limit <= 0 {
+		p.Limit = pageLimit
+	}
+	all = all[min(p.Offset, len(all)):]
+	return all[:min(p.Limit, len(all))], p
+}
+
+// ConnzOptions select and order connections. Zero values select all.
+type ConnzOptions struct {
+	Page
+	Sort          string `json:"sort"`
+	ID            uint64 `json:"cid"`
+	User          string `json:"user"`
+	Account       string `json:"acc"`
+	Subject       string `json:"filter_subject"`
+	State         int    `json:"state"`
+	Subscriptions bool   `json:"subscriptions"` // lists their subjects
+	Details       bool   `json:"subscriptions_detail"`
+}
+
+// Closed is the value of ConnzOptions.State that selects only closed connections.
+const Closed = 1
+
+// Connz lists connections.
+type Connz struct {
+	head
+	Page
+	NumConnections int        `json:"num_connections"`
+	Total          int        `json:"total"`
+	Connections    []connInfo `json:"connections"`
+}
+
+type connInfo struct {
+	CID           uint64    `json:"cid"`
+	Kind          string    `json:"kind"`
+	IP            string    `json:"ip"`
+	Port          int       `json:"port"`
+	Start         time.Time `json:"start"`
+	LastActivity  time.Time `json:"last_activity"`
+	Uptime        string    `json:"uptime"`
+	Idle          string    `json:"idle"`
+	PendingBytes  int       `json:"pending_bytes"`
+	Subscriptions int       `json:"subscriptions"`
+	Subjects      []string  `json:"subscriptions_list,omitempty"`
+	Name          string    `json:"name,omitempty"`
+	Lang          string    `json:"lang,omitempty"`
+	Version       string    `json:"version,omitempty"`
+	Account       string    `json:"account"`
+	User          string    `json:"authorized_user,omitempty"`
+	Identity      string    `json:"identity,omitempty"`
+	traffic
+}
+
+// Connz lists the open connections of this broker.
+func (m *Monitor) Connz(c *service.Client, o ConnzOptions) (*Connz, *Fault) {
+	order, ok := connOrders[cmp.Or(o.Sort, "cid")]
+	switch {
+	case !ok:
+		return nil, newFault(http.StatusBadRequest, "sort by cid, subs, pending, msgs_to, msgs_from, bytes_to, bytes_from, start, last, idle or uptime")
+	case o.State == Closed:
+		return nil, newFault(http.StatusBadRequest, "closed connections are not supported, because the server keeps no list of them")
+	}
+	open := slices.DeleteFunc(m.opt.Clients.Stats().Open, func(one registry.ConnStats) bool { return !o.selects(c, &one) })
+	slices.SortFunc(open, func(a, b registry.ConnStats) int { return cmp.Or(order(a, b), cmp.Compare(a.ID, b.ID)) })
+	page := &Connz{head: m.head(), Total: len(open), Connections: []connInfo{}}
+	open, page.Page = cut(open, o.Page)
+	for _, one := range open {
+		info := connInfo{
+			CID: one.ID, Kind: "Client", Start: one.Start, LastActivity: one.LastActive, Uptime: uptime(page.Now.Sub(one.Start)),
+			Idle: uptime(page.Now.Sub(one.LastActive)), PendingBytes: one.Pending, Subscriptions: one.Subscriptions, Name: one.Name, Lang: one.Lang,
+			Version: one.ClientVersion, Account: jsapi.Account, User: one.User, Identity: one.Identity, traffic: trafficOf(one.Traffic),
+		}
+		info.IP, info.Port = splitAddress(one.Address)
+		if o.Subscriptions || o.Details {
+			info.Subjects = subjectsOf(c, &one)
+		}
+		page.Connections = append(page.Connections, info)
+	}
+	page.NumConnections = len(page.Connections)
+	return page, nil
+}
+
+func (o *ConnzOptions) selects(c *service.Client, one *registry.ConnStats) bool {
+	if o.ID != 0 && o.ID != one.ID || o.User != "" && o.User != one.User || !isAccount(o.Account) {
+		return false
+	}
+	return o.Subject == "" || slices.ContainsFunc(subjectsOf(c, one), func(subject string) bool { return overlaps(subject, o.Subject) })
+}
+
+// hiddenSubject stands for a subject that the client may not describe. It keeps the length of a list, which tools count.
+const hiddenSubject = "(hidden)"
+
+// subjectsOf returns the sorted subjects of a connection's subscriptions. Only administrators see inboxes, because every
+// user can subscribe to an inbox whose name it has.
+func subjectsOf(c *service.Client, one *registry.ConnStats) []string {
+	if one.Subjects == nil {
+		return nil
+	}
+	all := one.Subjects()
+	for i, subject := range all {
+		needed := subject
+		if access.IsInbox(subject) {
+			needed = access.InboxPrefix + ">"
+		}
+		if !c.May(service.Describe, service.Topic(needed)) {
+			all[i] = hiddenSubject
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+func overlaps(subject, filter string) bool {
+	return subject != hiddenSubject && address.Overlap(subject, filter)
+}
+
+// connOrders are the values of sort; the largest come first, except for ids and times.
+var connOrders = map[string]func(a, b registry.ConnStats) int{
+	"cid":        func(a, b registry.ConnStats) int { return cmp.Compare(a.ID, b.ID) },
+	"subs":       func(a, b registry.ConnStats) int { return b.Subscriptions - a.Subscriptions },
+	"pending":    func(a, b registry.ConnStats) int { return b.Pending - a.Pending },
+	"msgs_to":    func(a, b registry.ConnStats) int { return cmp.Compare(b.MessagesOut, a.MessagesOut) },
+	"msgs_from":  func(a, b registry.ConnStats) int { return cmp.Compare(b.MessagesIn, a.MessagesIn) },
+	"bytes_to":   func(a, b registry.ConnStats) int { return cmp.Compare(b.ContentOut, a.ContentOut) },
+	"bytes_from": func(a, b registry.ConnStats) int { return cmp.Compare(b.ContentIn, a.ContentIn) },
+	"start":      func(a, b registry.ConnStats) int { return a.Start.Compare(b.Start) },
+	"uptime":     func(a, b registry.ConnStats) int { return a.Start.Compare(b.Start) },
+	"last":       func(a, b registry.ConnStats) int { return b.LastActive.Compare(a.LastActive) },
+	"idle":       func(a, b registry.ConnStats) int { return a.LastActive.Compare(b.LastActive) },
+}
+
+// SubszOptions select the subscriptions to list.
+type SubszOptions struct {
+	Page
+	Subscriptions bool   `json:"subscriptions"` // false: they are only counted
+	Account       string `json:"account"`
+	Subject       string `json:"test"`
+}
+
+// Subsz counts subscriptions, and may list them.
+type Subsz struct {
+	head
+	Page
+	NumSubscriptions int       `json:"num_subscriptions"`
+	Total            int       `json:"total"` // of the list
+	List             []subInfo `json:"subscriptions_list,omitempty"`
+}
+
+type subInfo struct {
+	Account string `json:"account"`
+	Subject string `json:"subject"`
+	CID     uint64 `json:"cid"`
+}
+
+// Subsz describes the subscriptions of this broker's clients.
+func (m *Monitor) Subsz(c *service.Client, o SubszOptions) *Subsz {
+	var stats registry.Stats
+	if isAccount(o.Account) {
+		stats = m.opt.Clients.Stats()
+	}
+	slices.SortFunc(stats.Open, connOrders["cid"])
+	var all []subInfo
+	for i := 0; o.Subscriptions && i < len(stats.Open); i++ {
+		for _, subject := range subjectsOf(c, &stats.Open[i]) {
+			if o.Subject == "" || overlaps(subject, o.Subject) {
+				all = append(all, subInfo{jsapi.Account, subject, stats.Open[i].ID})
+			}
+		}
+	}
+	page := &Subsz{head: m.head(), NumSubscriptions: countSubscriptions(&stats), Total: len(all)}
+	page.List, page.Page = cut(all, o.Page)
+	return page
+}

@@ -1,0 +1,153 @@
+package simtest
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
+)
+
+// watch subscribes, and waits until the other brokers have the subscription.
+func watch(t *testing.T, nc *nats.Conn, pattern string) *nats.Subscription {
+	t.Helper()
+	sub, err := nc.SubscribeSync(pattern)
+	scenario.Must(t, err)
+	scenario.Must(t, nc.Flush())
+	<-time.After(time.Second)
+	return sub
+}
+
+// drain returns the messages that arrive until a subscription is silent for a second.
+func drain(sub *nats.Subscription) (all []*nats.Msg) {
+	for {
+		m, err := sub.NextMsg(time.Second)
+		if err != nil {
+			return all
+		}
+		all = append(all, m)
+	}
+}
+
+func advisoriesOf(sub *nats.Subscription) (events []string) {
+	for _, m := range drain(sub) {
+		events = append(events, strings.TrimPrefix(m.Subject, "$JS.EVENT.ADVISORY."))
+	}
+	slices.Sort(events)
+	return events
+}
+
+// survey returns all answers to a request.
+func survey(t *testing.T, nc *nats.Conn, subject string) (answers []string) {
+	t.Helper()
+	sub := watch(t, nc, nats.NewInbox())
+	scenario.Must(t, nc.PublishRequest(subject, sub.Subject, nil))
+	for _, m := range drain(sub) {
+		answers = append(answers, string(m.Data))
+	}
+	return answers
+}
+
+func TestEachChangeCausesOneAdvisory(t *testing.T) {
+	for _, brokers := range []int{1, 3} {
+		sim.Run(t, func(t *testing.T) {
+			c := sim.Start(t, scenario.Options(brokers))
+			scenario.AwaitConnected(t, c.Brokers...)
+			sub := watch(t, scenario.DialNATS(t, c.Brokers[brokers-1]), "$JS.EVENT.ADVISORY.>")
+			for _, step := range []struct{ request, want string }{
+				{"TOPIC CREATE shop.orders partitions=3", "STREAM.CREATED.shop_orders"},
+				{"TOPIC ALTER shop.orders retention.time=1h", "STREAM.UPDATED.shop_orders"},
+				{"GROUP CREATE shop.orders:c share=records ack=explicit", "CONSUMER.CREATED.shop_orders.c"},
+				{"GROUP ALTER shop.orders:c max_deliver=3", "CONSUMER.CREATED.shop_orders.c"},
+				{"GROUP DELETE shop.orders:c", "CONSUMER.DELETED.shop_orders.c"},
+				{"TOPIC DELETE shop.orders", "STREAM.DELETED.shop_orders"},
+			} {
+				scenario.Ask(t, c.Brokers[0], step.request, "+OK")
+				if got := advisoriesOf(sub); !slices.Equal(got, []string{step.want}) {
+					t.Errorf("%d brokers, %s: got the advisories %v, want %s", brokers, step.request, got, step.want)
+				}
+			}
+		})
+	}
+}
+
+func TestAFailoverIsReportedAndFailsTheHealthCheck(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		_, stream := scenario.CreateStream(t, c.Brokers[0], jetstream.StreamConfig{Name: "S", Replicas: 3})
+		scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{Durable: "c"})
+		scenario.AwaitHealth(t, c)
+		leader := c.Broker(c.WaitInSync("S")[0].Leader)
+		nc := scenario.DialNATS(t, c.Others(leader)[0])
+		wantHealth := func(brokers int, want string) {
+			t.Helper()
+			got := survey(t, nc, "$SYS.REQ.SERVER.PING.HEALTHZ")
+			if len(got) != brokers || strings.Count(strings.Join(got, ""), want) < brokers {
+				t.Errorf("got %v, want %d answers with %s", got, brokers, want)
+			}
+		}
+		wantHealth(3, `"status":"ok"`)
+		sub := watch(t, nc, "$JS.EVENT.ADVISORY.STREAM.>")
+		leader.Kill()
+		c.Others(leader)[0].WaitFor("S", "has another leader", func(p testcluster.Partition) bool { return p.Leader > 0 && p.Leader != leader.ID })
+		if got := advisoriesOf(sub); !slices.Equal(got, []string{"STREAM.LEADER_ELECTED.S"}) {
+			t.Errorf("got the advisories %v, want one election", got)
+		}
+		<-time.After(2 * c.Options.Session)
+		wantHealth(2, `"status":"unavailable"`)
+	})
+}
+
+func TestAFrozenBrokerDelaysNoOtherAnswer(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		scenario.AwaitConnected(t, c.Brokers...)
+		nc := scenario.DialNATS(t, c.Brokers[0])
+		c.Brokers[2].Pause()
+		defer c.Brokers[2].Resume()
+		if got := survey(t, nc, "$SYS.REQ.SERVER.PING"); len(got) != 2 {
+			t.Errorf("got %v, want the answers of two brokers", got)
+		}
+	})
+}
+
+func TestAClientThatServesASystemSubjectKeepsItsRequests(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		scenario.AwaitConnected(t, c.Brokers...)
+		asking, serving := scenario.DialNATS(t, c.Brokers[0]), scenario.DialNATS(t, c.Brokers[1])
+		const subject = "$SYS.REQ.SERVER.PING.VARZ"
+		watcher := watch(t, serving, "$SYS.>")
+		if answers, seen := survey(t, asking, subject), drain(watcher); len(answers) != 3 || len(seen) != 1 {
+			t.Errorf("a watcher got %d requests, and there are %d answers; want 1 and 3", len(seen), len(answers))
+		}
+		_, err := serving.Subscribe(subject, func(m *nats.Msg) { _ = m.Respond([]byte("mine")) })
+		scenario.Must(t, err)
+		harness.Eventually(t, "only the client answers", func() bool { return slices.Equal(survey(t, asking, subject), []string{"mine"}) })
+	})
+}
+
+func TestARefusedLoginIsReportedWithoutItsSecret(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		scenario.AwaitConnected(t, c.Brokers...)
+		scenario.Ask(t, c.Brokers[0], "USER ADD root admin=true password=correct-horse", "DATA")
+		<-time.After(time.Second)
+		sub := watch(t, scenario.DialNATS(t, c.Brokers[0], nats.UserInfo("root", "correct-horse")), "$SYS.SERVER.*.CLIENT.AUTH.ERR")
+		scenario.Ask(t, c.Brokers[1], `CONNECT {"user":"root","pass":"wrong-horse"}`, "-ERR")
+		got := drain(sub)
+		if len(got) != 1 {
+			t.Fatalf("got %d advisories, want 1", len(got))
+		}
+		if text := string(got[0].Data); !strings.Contains(text, `"user":"root"`) || strings.Contains(text, "horse") {
+			t.Errorf("the advisory must have the user and no password: %s", text)
+		}
+	})
+}
