@@ -57,7 +57,7 @@ CACHED_TARGETS := test test-sim
 
 # GOFLAGS reaches the builds that tests start, so that all share one build cache.
 PLAIN_TARGETS := go-tools lint-go lint-macos test test-sim test-system test-combined test-long test-release test-cluster test-programs \
-	test-portable
+	test-portable nats-tools
 TEST_GOFLAGS  := $(shell $(GO) env GOFLAGS) $(COMPILE_FLAGS) -ldflags=-s
 $(PLAIN_TARGETS) test-race race-programs: export GOFLAGS := $(TEST_GOFLAGS)
 $(PLAIN_TARGETS): export CGO_ENABLED := 0
@@ -106,7 +106,7 @@ test-race: race-programs ## of the second tier: the folders in RACED with the ra
 	$(call go-test,bin/test-race,-race -cpu 1 -parallel 2 $(call packages,$(RACED)))
 
 # The test of switchovers is in the second tier, where it makes only two of them.
-test-release: export PATH := $(PATH):$(CONDA)/bin
+test-release: export PATH := $(NATS_TOOLS):$(PATH):$(CONDA)/bin
 test-release: test-tools test-programs ## the third tier: real Kafka, Chromium, packaging, seeded bugs, random faults
 	$(call go-test,bin/test,-parallel 3 $(call packages,$(RELEASE)))
 	$(call go-test,bin/test,./server/test/system/standby -run UnderLoadAndKills -switchovers 10)

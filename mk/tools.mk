@@ -1,12 +1,17 @@
 # Installs the programs that the linters and the later tiers of tests need.
 
-.PHONY: go-tools system-tools test-tools conda-tools python-tools
+.PHONY: go-tools system-tools test-tools conda-tools nats-tools python-tools
 
 # Development tools, pinned here and not in go.mod: what builds the product does not depend on them.
 STATICCHECK            := v0.8.2
 STATICCHECK_PROGRAM    := bin/tools/staticcheck-$(STATICCHECK)/staticcheck
 PROTOC_GEN_GO          := v1.36.12
 PROTOC_GEN_GO_GRPC     := v1.6.2
+# The monitoring tools of NATS, which the third tier runs. Their directory changes with each version.
+NATS_CLI      := v0.5.1
+NATS_SURVEYOR := v0.9.11
+NATS_EXPORTER := v0.20.2
+NATS_TOOLS    := $(CURDIR)/bin/tools/nats-$(NATS_CLI)-$(NATS_SURVEYOR)-$(NATS_EXPORTER)
 # The linters for Python with all that they need, and the libraries that our Python code imports.
 PYTHON_PINS := ruff==0.17.8 mypy==2.5.0 ast_serialize==0.13.1 librt==0.17.0 mypy_extensions==1.2.0 pathspec==1.1.1 \
 	typing_extensions==4.16.0 types-grpcio==1.85.0.20261028 types-protobuf==7.37.0.20261223 grpcio==1.86.1 protobuf==7.37.1 \
@@ -70,7 +75,7 @@ endef
 system-tools: python-tools ## install what the second tier needs; as root
 	$(call apt-install,$(SYSTEM_PACKAGES))
 
-test-tools: system-tools conda-tools ## install what all tiers need; as root
+test-tools: system-tools conda-tools nats-tools ## install what all tiers need; as root
 	$(call apt-install,$(RELEASE_PACKAGES))
 
 conda-tools: ## install helm, kube-apiserver, weed, minio and docker-compose below bin, unless they are on the PATH; needs micromamba
@@ -78,6 +83,14 @@ conda-tools: ## install helm, kube-apiserver, weed, minio and docker-compose bel
 		rm -rf '$(CONDA)' && micromamba create -q -y -p '$(CONDA)' --override-channels -c conda-forge $(CONDA_PACKAGES) && \
 		echo '$(CONDA_PACKAGES)' >'$(CONDA)/pins'; } || \
 		{ echo 'make $@: put helm, kube-apiserver, weed, minio and docker-compose on the PATH, or micromamba, which installs $(CONDA_PACKAGES)' >&2; exit 1; }
+
+nats-tools: ## install nats, nats-surveyor and prometheus-nats-exporter below bin
+	$(call install-nats-tool,github.com/nats-io/natscli/nats,$(NATS_CLI))
+	$(call install-nats-tool,github.com/nats-io/nats-surveyor,$(NATS_SURVEYOR))
+	$(call install-nats-tool,github.com/nats-io/prometheus-nats-exporter,$(NATS_EXPORTER))
+
+# install-nats-tool installs the version $(2) of the Go program $(1), unless it is installed.
+install-nats-tool = [ -x '$(NATS_TOOLS)/$(notdir $(1))' ] || GOBIN='$(NATS_TOOLS)' $(TOOL_GC) $(GO) install $(1)@$(2)
 
 go-tools: $(STATICCHECK_PROGRAM) ## install staticcheck and actionlint below bin
 
