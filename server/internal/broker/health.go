@@ -160,7 +160,7 @@ func (f *findings) addReported(r *Reported) {
 	if r.ServedMonitoring {
 		f.health.Notes = append(f.health.Notes, Problem{Kind: problemMonitoring, Broker: f.broker, Count: 1,
 			What: "a client subscribes to the $SYS requests of NATS's monitoring tools, so the server may not answer them",
-			Fix:  "end that subscription unless the client answers them; nats server report connections --subject '$SYS.REQ.SERVER.PING' names it"})
+			Fix:  "end that subscription unless the client answers them; /connz?subs=true on the HTTP port names it"})
 	}
 	for _, w := range r.Metadata {
 		f.add(problemBackend, false, []string{w.What}, w.Fix)

@@ -45,8 +45,8 @@ func (s *Service) serveMonitoring(ctx context.Context, a monitoringArgs) (monito
 	return monitoringResult{(*handler)(ctx, c, a.Subject, a.Payload)}, nil
 }
 
-// monitoringTime limits the wait for the answer of another broker. The nats tool waits as long by default.
-const monitoringTime = 5 * time.Second
+// monitoringTime limits the wait for the answer of another broker, which may have to describe thousands of streams.
+const monitoringTime = 15 * time.Second
 
 // AskOthers passes the request of a NATS monitoring tool to the other brokers, and calls got concurrently for each answer.
 // As with NATS, a broker that is down does not answer, and the tool notices that.

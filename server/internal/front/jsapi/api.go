@@ -3,6 +3,7 @@
 package jsapi
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"log/slog"
@@ -76,7 +77,9 @@ func (s *API) Handle(ctx context.Context, r *Request) {
 		}
 		return
 	}
-	s.requests.Add(1)
+	if !bytes.HasPrefix(r.Reply, []byte(ownInbox)) {
+		s.requests.Add(1)
+	}
 	memory := s.service.Budget().NewReservation(budget.Read)
 	defer memory.Release()
 	answer := s.dispatch(budget.NewContext(ctx, memory), r)

@@ -28,6 +28,9 @@ type coordinators struct {
 	failures map[int32]*streams.Fault // by broker
 }
 
+// ownInbox begins the reply subjects of these requests, which do not count as calls of the API.
+const ownInbox = "_INBOX.overview."
+
 // askTime limits the wait for one answer of another broker.
 const askTime = 3 * time.Second
 
@@ -80,7 +83,7 @@ func (a answers) Deliver(m *live.Message) bool {
 func (c *coordinators) ask(ctx context.Context, broker int32, m *jetstream.Message, answer any) error {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
-	inbox, got := "_INBOX."+rand.Text(), make(answers, 1)
+	inbox, got := ownInbox+rand.Text(), make(answers, 1)
 	defer c.api.service.Listen(inbox, got)()
 	if m.Reply, m.User = []byte(inbox), c.client.Owner(); !c.api.peers.PassToGroups(broker, m) {
 		return errors.New("no running broker has the consumer groups")

@@ -92,20 +92,28 @@ type OverviewOptions struct {
 	OnlyLed bool // the details have only the streams that this broker leads
 }
 
+// streamTime limits the wait for one stream. Afterwards Overview waits for no other, because an outage would delay each.
+const streamTime = askTime + 500*time.Millisecond
+
 // Overview describes all streams, in the same way on every broker. It also returns an error if consumers are not
 // available, because autoscalers would take their absence for an empty backlog.
 func (s *API) Overview(ctx context.Context, c *service.Client, opt OverviewOptions) (o Overview, failure error) {
 	o = Overview{Now: time.Now().UTC(), Meta: s.MetaCluster(), Total: 1}
 	var all []streamDetail
 	elsewhere := coordinators{api: s, client: c}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stalled := time.AfterFunc(streamTime, cancel)
+	defer stalled.Stop()
 	for _, name := range s.streams.For("").Topics(c, "") {
 		info, consumers, fault := s.streams.For(name).StreamWithConsumers(ctx, c, name, elsewhere.consumers)
+		stalled.Reset(streamTime)
 		if fault == streams.ErrNoStream { // it was deleted in the meantime
 			continue
 		}
 		if fault != nil {
 			o.Missing = append(o.Missing, address.Fold(name))
-			if failure == nil && !fault.IsOffline() {
+			if failure == nil && (!fault.IsOffline() || ctx.Err() != nil) {
 				failure = fmt.Errorf("list the consumers of %s: %w", name, fault)
 			}
 			continue

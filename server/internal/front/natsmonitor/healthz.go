@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -53,13 +54,16 @@ func (m *Monitor) Readiness() Health {
 	return Health{Status: "unavailable", Code: http.StatusServiceUnavailable, Error: err.Error()}
 }
 
+// healthTime limits how long Healthz waits for other brokers. It is less than the time limits of tools.
+const healthTime = 3 * time.Second
+
 // Healthz checks the brokers, the metadata store and the replicas. For a client that may not describe the cluster, it
 // returns Readiness.
 func (m *Monitor) Healthz(ctx context.Context, c *service.Client, o HealthzOptions) Health {
 	if !c.May(service.Describe, service.Cluster()) {
 		return m.Readiness()
 	}
-	ctx, cancel := context.WithTimeout(ctx, pageTime)
+	ctx, cancel := context.WithTimeout(ctx, healthTime)
 	defer cancel()
 	topic, missing := m.findAsset(ctx, c, &o)
 	if missing != nil {

@@ -35,23 +35,20 @@ func (o *JszOptions) details() jsapi.Details {
 	return jsapi.NoDetails
 }
 
-// pageTime limits how long a page waits for other brokers and the consumer groups. It is less than the time limits of tools.
-const pageTime = 3 * time.Second
-
-// leaderlessTime replaces pageTime while the cluster has no leader, because the tool's check of that waits only a second.
-const leaderlessTime = 500 * time.Millisecond
+// checkTime limits a request for only the controller's totals. The nats tool checks the brokers with it, and waits a second.
+const checkTime = 500 * time.Millisecond
 
 // Jsz describes the streams of the cluster. With a fault, the page has only the streams that could be described.
 func (m *Monitor) Jsz(ctx context.Context, c *service.Client, o JszOptions) (*jsapi.Overview, *Fault) {
-	limit := pageTime
-	if meta := m.opt.JetStream.MetaCluster(); o.OnlyAtLeader && meta != nil && meta.Leader == "" {
-		limit = leaderlessTime
+	isCheck := o.OnlyAtLeader && o.details() == jsapi.NoDetails
+	if isCheck {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, checkTime)
+		defer cancel()
 	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
 	page, err := m.opt.JetStream.Overview(ctx, c, jsapi.OverviewOptions{Server: m.opt.Name, Details: o.details(), Configs: o.Config, OnlyLed: o.OnlyLed})
 	page.ServerID = m.opt.ID
-	if err != nil {
+	if err != nil && !isCheck { // the page names the missing streams
 		return &page, newFault(http.StatusServiceUnavailable, "%v", err)
 	}
 	return &page, nil

@@ -183,10 +183,7 @@ func TestChecksFailWithoutBrokerAndWithoutMajority(t *testing.T) {
 
 	others[1].Kill()
 	tool.await("server report health 1", passed, "ok: 0 / err: 1", "the metadata store is unavailable")
-	// The consumer groups may be unavailable too, and a busy machine can exceed the check's time limit.
-	if output := tool.expect(checkMeta, critical); !regexp.MustCompile("No leader|nats: timeout|invalid result").MatchString(output) {
-		t.Errorf("the check does not report the lost majority:\n%s", output)
-	}
+	expectMeta(t, survivor, critical, "No leader")
 	tool.expect("server report jetstream 1", passed, "No cluster meta leader found")
 	tool.expect("server ls --no-compact 1", passed, nameOf(survivor))
 
