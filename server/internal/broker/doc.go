@@ -78,15 +78,15 @@
 //     token of its owner; not while a recovery is unconfirmed
 //   - the logs of an unfinished creation or growth (create.go, provision.go, grow.go): the topic's state in the
 //     metadata, in which they never took a record
-//   - the start and the removed messages of a copy (mirror/log.go, mirror/trunklinelogs.go): the mirror in the topic's
+//   - the start and the removed messages of a copy (mirror/log.go, mirror/standby/logs.go): the mirror in the topic's
 //     metadata, and the start and removals of a source log that continues the copy; never a start that a standby's
 //     source reports as a loss of files
 //   - the deleted messages of a JetStream source (mirror/jetstreamdelete.go): that mirror, and the gaps in its source
-//   - a copy in memory, to copy it again (mirror/trunklinelogs.go): that mirror, and a partition without records
-//   - the same in a former primary (mirror/trunklinehandover.go): a handover whose starts show that the new primary had
+//   - a copy in memory, to copy it again (mirror/standby/logs.go): that mirror, and a partition without records
+//   - the same in a former primary (mirror/standby/handover.go): a handover whose starts show that the new primary had
 //     those records, and has deleted them itself
 //   - a kept copy whose name is needed (kept.go): its stored mark, and a complete copy under another name
-//   - a copied group or user (mirror/trunklinestate.go): the source's record of its deletion
+//   - a copied group or user (mirror/standby/state.go): the source's record of its deletion
 //   - a log of __groups (trunkline group restore): the operator's command
 //
 // # Lock order

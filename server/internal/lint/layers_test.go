@@ -298,8 +298,8 @@ func bypassesService(pkg, imported string) bool {
 
 // composers are the packages that put the implementations of plugins together.
 var composers = []string{
-	"server/internal/mirror", "server/internal/program", "server/internal/program/inprocess", "server/internal/program/server",
-	"server/internal/quorum", "plugins/sdk", "server/test/harness/sim", "server/test/harness/membroker",
+	"server/internal/mirror", "server/internal/mirror/standby", "server/internal/program", "server/internal/program/inprocess",
+	"server/internal/program/server", "server/internal/quorum", "plugins/sdk", "server/test/harness/sim", "server/test/harness/membroker",
 }
 
 // implementations are reached through their contract by all packages but the composers.

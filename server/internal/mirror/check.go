@@ -30,7 +30,7 @@ type Survey struct {
 	ACLs     []string        `json:"acls,omitempty"`
 	Notes    []string        `json:"notes,omitempty"`
 
-	local Local
+	Local Local
 }
 
 // SurveyedTopic is a selected topic or stream.
@@ -43,7 +43,7 @@ type SurveyedTopic struct {
 	Notes      []string `json:"notes,omitempty"`
 
 	needsOtherProtocol bool
-	source             *sourceTopic
+	Source             *SourceTopic
 }
 
 // SurveyedGroup is a consumer group, a share group or a durable consumer in one topic.
@@ -82,14 +82,14 @@ func (l Local) dial(ctx context.Context) (*trunkline.Client, error) {
 }
 
 // Check examines the sources of mirrors, and changes nothing.
-func Check(ctx context.Context, mirrors []bridge.Mirror, local Local) []Survey {
+func Check(ctx context.Context, mirrors []bridge.Mirror, local Local, openCluster ClusterOpener) []Survey {
 	all := make([]Survey, len(mirrors))
 	copiable := make(map[string]bool)
 	for i := range mirrors {
 		flow := mirrors[i].Describe().Flows[0]
 		s := &all[i]
-		*s = Survey{Name: flow.To, Protocol: flow.Direction, Source: flow.From, Topics: []SurveyedTopic{}, Groups: []SurveyedGroup{}, local: local}
-		if err := s.examineSource(ctx, &mirrors[i]); err != nil {
+		*s = Survey{Name: flow.To, Protocol: flow.Direction, Source: flow.From, Topics: []SurveyedTopic{}, Groups: []SurveyedGroup{}, Local: local}
+		if err := s.examineSource(ctx, &mirrors[i], openCluster); err != nil {
 			s.Error = err.Error()
 		} else if err := s.compareNames(ctx); err != nil {
 			s.Notes = append(s.Notes, "the names were not compared with the local topics: "+err.Error())
@@ -104,36 +104,42 @@ func Check(ctx context.Context, mirrors []bridge.Mirror, local Local) []Survey {
 	return all
 }
 
-func (s *Survey) examineSource(ctx context.Context, c *bridge.Mirror) error {
+func (s *Survey) examineSource(ctx context.Context, c *bridge.Mirror, openCluster ClusterOpener) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	from, err := openSource(ctx, c, new(net.Dialer), s.local.dial, fail)
+	var from Source
+	var err error
+	if c.Trunkline != "" {
+		from = openCluster(c, new(net.Dialer), s.Local.dial)
+	} else {
+		from, err = openSource(ctx, c, new(net.Dialer), fail)
+	}
 	if err != nil {
 		return err
 	}
-	defer from.close()
-	topics, err := from.describe(ctx)
+	defer from.Close()
+	topics, err := from.Describe(ctx)
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	names := slices.Sorted(maps.Keys(topics))
-	s.Notes = append(unmatchedPatterns(c.Topics, names), from.visibility().notes...)
+	s.Notes = append(UnmatchedPatterns(c.Topics, names), from.Visibility().notes...)
 	if len(names) == 0 && len(c.Topics) > 0 {
 		return errors.New("the option topics selects nothing")
 	}
 	for _, name := range names {
 		t := topics[name]
-		d := SurveyedTopic{Name: name, Partitions: len(t.logs), Bytes: -1, Notes: t.notes, source: t}
-		for _, l := range t.logs {
-			d.Offsets += int64(max(l.end-l.start, 0) + l.withheld)
-			t.err = cmp.Or(t.err, l.err)
+		d := SurveyedTopic{Name: name, Partitions: len(t.Logs), Bytes: -1, Notes: t.notes, Source: t}
+		for _, l := range t.Logs {
+			d.Offsets += int64(max(l.End-l.Start, 0) + l.Withheld)
+			t.Err = cmp.Or(t.Err, l.Err)
 		}
-		d.fail(t.err)
+		d.fail(t.Err)
 		s.Topics = append(s.Topics, d)
 	}
-	err = from.survey(ctx, s)
-	maps.DeleteFunc(topics, func(_ string, t *sourceTopic) bool { return t.err != nil })
-	s.Notes = append(s.Notes, mirrorNotes(from, topics, s.local.PayloadMax)...)
+	err = from.Survey(ctx, s)
+	maps.DeleteFunc(topics, func(_ string, t *SourceTopic) bool { return t.Err != nil })
+	s.Notes = append(s.Notes, mirrorNotes(from, topics, s.Local.PayloadMax)...)
 	return cmp.Or(context.Cause(ctx), err)
 }
 
@@ -149,7 +155,7 @@ func (t *SurveyedTopic) fail(err error) {
 func (s *Survey) compareNames(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, targetTimeout)
 	defer cancel()
-	client, err := s.local.dial(ctx)
+	client, err := s.Local.dial(ctx)
 	if err != nil {
 		return err
 	}
@@ -185,15 +191,15 @@ func (s *Survey) compareNames(ctx context.Context) error {
 func (t *SurveyedTopic) compareCopy(c *mirroring.Copy) {
 	isPromoted := !c.State.IsReadOnly()
 	switch {
-	case isPromoted && t.source.isOther(c):
+	case isPromoted && t.Source.IsOther(c):
 		t.fail(errOtherPromoted)
 	case isPromoted:
 		t.Notes = append(t.Notes, "its copy is promoted, so nothing more is copied")
-	case c.State.YieldsName() && t.source.isOther(c):
+	case c.State.YieldsName() && t.Source.IsOther(c):
 	case c.State.Stopped != "":
-		t.fail(stopError(c.State.Stopped))
-	case t.source.isOther(c):
-		t.fail(cmp.Or(t.source.whyOther, error(errRecreated)))
+		t.fail(StopError(c.State.Stopped))
+	case t.Source.IsOther(c):
+		t.fail(cmp.Or(t.Source.WhyOther, error(errRecreated)))
 	}
 	if c.State.Lost > 0 {
 		t.Notes = append(t.Notes, fmt.Sprintf("its copy has missed %d offsets, which the source has deleted", c.State.Lost))

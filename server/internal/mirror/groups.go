@@ -16,11 +16,11 @@ const (
 	seekShownMax = 32
 )
 
-// copiedGroup has the names of a group here and at the source.
-type copiedGroup struct{ localName, sourceName string }
+// CopiedGroup has the names of a group here and at the source.
+type CopiedGroup struct{ LocalName, SourceName string }
 
-// listNames joins the first names in order, and counts the others.
-func listNames(names []string) string {
+// ListNames joins the first names in order, and counts the others.
+func ListNames(names []string) string {
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
 	if more := len(names) - namesShownMax; more > 0 {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:namesShownMax], ", "), more)
@@ -29,22 +29,22 @@ func listNames(names []string) string {
 }
 
 // delay makes a promotion wait for a cause that needs an operator.
-func (t *topic) delay(reason string) {
-	t.pending = reason
-	t.warnings = append(t.warnings, reason)
+func (t *Topic) delay(reason string) {
+	t.Pending = reason
+	t.Warnings = append(t.Warnings, reason)
 }
 
-// failGroups makes the topic wait, because its committed offsets do not follow the source. It does nothing for nil.
-func (t *topic) failGroups(err error) {
+// FailGroups makes the topic wait, because its committed offsets do not follow the source. It does nothing for nil.
+func (t *Topic) FailGroups(err error) {
 	if err != nil {
-		t.groupsFailure = "the last attempt to copy committed offsets has failed: " + err.Error()
-		t.delay(t.groupsFailure)
+		t.GroupsFailure = "the last attempt to copy committed offsets has failed: " + err.Error()
+		t.delay(t.GroupsFailure)
 	}
 }
 
 // positionsIn returns a group with only its positions in the topic.
-func (t *topic) positionsIn(g backup.Group) backup.Group {
-	g.State.Positions = slices.DeleteFunc(slices.Clone(g.State.Positions), func(p backup.Position) bool { return p.Topic != t.local.Name })
+func (t *Topic) positionsIn(g backup.Group) backup.Group {
+	g.State.Positions = slices.DeleteFunc(slices.Clone(g.State.Positions), func(p backup.Position) bool { return p.Topic != t.Local.Name })
 	return g
 }
 
@@ -52,7 +52,7 @@ var isShellWord = regexp.MustCompile(`^[\w.:%-]+$`).MatchString
 
 // noteKept reports a group whose local offsets differ from the source's. The advice must also be right after the
 // promotion, when nothing would copy a deleted group again.
-func (t *topic) noteKept(g backup.Group) {
+func (t *Topic) noteKept(g backup.Group) {
 	name := g.Name
 	if !isShellWord(name) {
 		name = "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
@@ -64,6 +64,6 @@ func (t *topic) noteKept(g backup.Group) {
 	if len(addresses) > seekShownMax {
 		addresses = []string{"with the offsets that the source shows"}
 	}
-	t.warnings = append(t.warnings, fmt.Sprintf("group %s keeps its local offsets, because it has been used for this topic here; "+
+	t.Warnings = append(t.Warnings, fmt.Sprintf("group %s keeps its local offsets, because it has been used for this topic here; "+
 		"to continue at the source's offsets, stop its members and run trunkline group seek %s %s", g.Name, name, strings.Join(addresses, " ")))
 }

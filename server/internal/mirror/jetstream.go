@@ -35,9 +35,9 @@ type jetStreamSource struct {
 	streams     map[string]*sourceStream // from the last call of describe
 }
 
-// sourceStream is a stream of a jetStreamSource. It implements topicRules.
+// sourceStream is a stream of a jetStreamSource. It implements TopicRules.
 type sourceStream struct {
-	sourceTopic
+	SourceTopic
 	source          *jetStreamSource
 	stream          *streams.MirroredStream
 	state           streamState
@@ -47,12 +47,12 @@ type sourceStream struct {
 	details         *streams.SourceDetails // nil unless the source is a Trunkline that reports them
 }
 
-func (js *jetStreamSource) streamOf(t *topic) *sourceStream { return js.streams[t.local.Name] }
+func (js *jetStreamSource) streamOf(t *Topic) *sourceStream { return js.streams[t.Local.Name] }
 
-func (s *sourceStream) countsLosses(*topic) bool { return s.stream.IsLog() }
+func (s *sourceStream) CountsLosses(*Topic) bool { return s.stream.IsLog() }
 
-func (s *sourceStream) configure(ctx context.Context, t *topic, change *mirroring.Topic) error {
-	exact, err := t.nextExactness(ctx, s.stream.WantsExact() || s.state.gaps() > 0)
+func (s *sourceStream) Configure(ctx context.Context, t *Topic, change *mirroring.Topic) error {
+	exact, err := t.NextExactness(ctx, s.stream.WantsExact() || s.state.gaps() > 0)
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func openJetStream(ctx context.Context, c *bridge.Mirror, dialer nats.Dialer, fa
 	return js, nil
 }
 
-func (js *jetStreamSource) close() { js.conn.Close() }
+func (js *jetStreamSource) Close() { js.conn.Close() }
 
 // apiResponse is a part of all responses.
 type apiResponse struct {
@@ -102,7 +102,7 @@ func (js *jetStreamSource) encode(body fields) []byte {
 }
 
 func (js *jetStreamSource) request(ctx context.Context, api string, body fields, response interface{ failure() error }) error {
-	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
+	ctx, cancel := context.WithTimeout(ctx, SourceTimeout)
 	defer cancel()
 	reply, err := js.conn.RequestWithContext(ctx, js.prefix+api, js.encode(body))
 	if errors.Is(err, natsgo.ErrNoResponders) {
@@ -192,15 +192,15 @@ func isLeaderless(c *natsgo.ClusterInfo) bool {
 
 var errNoLeader = errors.New("it has no leader at the source")
 
-func (js *jetStreamSource) describe(ctx context.Context) (map[string]*sourceTopic, error) {
+func (js *jetStreamSource) Describe(ctx context.Context) (map[string]*SourceTopic, error) {
 	listed, err := js.list(ctx, "STREAM.LIST")
 	if err != nil {
 		return nil, err
 	}
 	js.streams = make(map[string]*sourceStream)
-	topics := make(map[string]*sourceTopic)
+	topics := make(map[string]*SourceTopic)
 	for _, name := range listed.Missing {
-		topics[name] = &sourceTopic{err: errNoLeader}
+		topics[name] = &SourceTopic{Err: errNoLeader}
 	}
 	for _, info := range listed.Streams {
 		var config struct {
@@ -220,9 +220,9 @@ func (js *jetStreamSource) describe(ctx context.Context) (map[string]*sourceTopi
 		found.address = strings.TrimSpace(bridge.Redacted(js.config.NATS) + " " + js.config.Domain)
 		found.isTrunkline = js.isTrunkline
 		js.streams[config.Name] = found
-		topics[config.Name] = &found.sourceTopic
+		topics[config.Name] = &found.SourceTopic
 	}
-	maps.DeleteFunc(topics, func(name string, _ *sourceTopic) bool { return !js.config.Topics.Selects(name) })
+	maps.DeleteFunc(topics, func(name string, _ *SourceTopic) bool { return !js.config.Topics.Selects(name) })
 	return topics, nil
 }
 
@@ -246,22 +246,22 @@ func (info *streamInfo) check(name string) error {
 func (js *jetStreamSource) describeStream(info *streamInfo, name string) *sourceStream {
 	details := info.Details
 	t := &sourceStream{source: js, created: info.Created, details: details, state: info.State}
-	t.err = info.check(name)
-	if t.err != nil {
+	t.Err = info.check(name)
+	if t.Err != nil {
 		return t
 	}
-	t.id = info.id()
-	t.logs = []sourceLog{{start: info.State.start(), end: info.State.Last}}
-	t.rules = t
+	t.ID = info.id()
+	t.Logs = []SourceLog{{Start: info.State.start(), End: info.State.Last}}
+	t.Rules = t
 	config, omitted, fault := jsapi.ParseMirroredStream(info.Config, name)
 	if fault == nil {
 		t.stream, fault = streams.MirrorStream(config, streams.StreamSource{Created: info.Created, MaxPayload: js.conn.MaxPayload(), Details: details})
 	}
 	if fault != nil {
-		t.err = refusal{error: errors.New(fault.Description)}
+		t.Err = refusal{error: errors.New(fault.Description)}
 		return t
 	}
-	t.settings = t.stream.Settings
+	t.Settings = t.stream.Settings
 	for _, field := range omitted {
 		t.notes = append(t.notes, field+" is not copied, and applications must leave it out of the stream's configuration")
 	}
@@ -286,9 +286,9 @@ const recordedRequests = "it records " + apiAdvisories + ", so the mirror's own 
 	"promote the other streams by name, and this stream by name with --force"
 
 func (s *sourceStream) applyDetails() {
-	s.logs[0].withheld = max(s.details.End-s.state.Last, 0)
+	s.Logs[0].Withheld = max(s.details.End-s.state.Last, 0)
 	if s.details.HasOpenTransaction {
-		s.whyWithheld = fmt.Sprintf("an open transaction in the source withholds the messages from sequence %d on", s.state.Last+1)
+		s.WhyWithheld = fmt.Sprintf("an open transaction in the source withholds the messages from sequence %d on", s.state.Last+1)
 	}
 	if s.details.Settings["tier"] != "" {
 		s.localKeys = append(s.localKeys, "tier")
@@ -298,23 +298,23 @@ func (s *sourceStream) applyDetails() {
 	}
 }
 
-func (js *jetStreamSource) visibility() visibility {
+func (js *jetStreamSource) Visibility() Visibility {
 	c := js.config
 	hasLogin := cmp.Or(c.User, c.Token, c.TokenFile, c.NKey, c.NKeyText, c.Creds, c.CredsText) != "" ||
 		strings.Contains(c.NATS, "@") || c.TLS != nil && c.TLS.Cert != ""
 	switch {
 	case !hasLogin:
-		return visibility{}
+		return Visibility{}
 	case js.isTrunkline:
-		return visibility{notes: []string{hiddenNote("the streams and consumers that %s may not describe", c.User)}}
+		return Visibility{notes: []string{hiddenNote("the streams and consumers that %s may not describe", c.User)}}
 	}
-	return visibility{notes: []string{hiddenNote("the streams outside the account of %s", c.User)}}
+	return Visibility{notes: []string{hiddenNote("the streams outside the account of %s", c.User)}}
 }
 
-func (js *jetStreamSource) omissions(topics []string, payloadMax int64) (notes []string) {
+func (js *jetStreamSource) Omissions(topics []string, payloadMax int64) (notes []string) {
 	var largest int64
 	for _, name := range topics {
-		largest = max(largest, min(int64(js.streams[name].settings.MessageBytes), js.conn.MaxPayload()))
+		largest = max(largest, min(int64(js.streams[name].Settings.MessageBytes), js.conn.MaxPayload()))
 	}
 	if largest > payloadMax {
 		notes = append(notes, fmt.Sprintf("the source's max_payload and max_msg_size allow messages of %d bytes, but limits.payload is %d here; "+
@@ -329,9 +329,9 @@ func (js *jetStreamSource) omissions(topics []string, payloadMax int64) (notes [
 
 // currentState returns the state of a stream, unless the stream has been replaced since the check. So a call also shows
 // that the earlier responses were about the right stream.
-func (js *jetStreamSource) currentState(ctx context.Context, t *topic, withDeleted bool) (streamState, error) {
+func (js *jetStreamSource) currentState(ctx context.Context, t *Topic, withDeleted bool) (streamState, error) {
 	var info streamInfo
-	err := js.request(ctx, "STREAM.INFO."+t.local.Name, fields{"deleted_details": withDeleted}, &info)
+	err := js.request(ctx, "STREAM.INFO."+t.Local.Name, fields{"deleted_details": withDeleted}, &info)
 	switch {
 	case err != nil:
 	case isLeaderless(info.Cluster):
@@ -342,19 +342,19 @@ func (js *jetStreamSource) currentState(ctx context.Context, t *topic, withDelet
 	return info.State, err
 }
 
-func (js *jetStreamSource) verify(ctx context.Context, l *copiedLog, tail mirroring.Tail) error {
-	if end := l.source().end + l.source().withheld; end < l.end {
-		return l.errDiverged("the source ends at sequence %d, and the copy at %d", end, l.end)
+func (js *jetStreamSource) Verify(ctx context.Context, l *CopiedLog, tail mirroring.Tail) error {
+	if end := l.Source().End + l.Source().Withheld; end < l.End {
+		return l.ErrDiverged("the source ends at sequence %d, and the copy at %d", end, l.End)
 	}
-	if end := l.source().end; end < l.end {
-		return fmt.Errorf("the source can be read only up to sequence %d, and the copy ends at %d", end, l.end)
+	if end := l.Source().End; end < l.End {
+		return fmt.Errorf("the source can be read only up to sequence %d, and the copy ends at %d", end, l.End)
 	}
-	if tail.Last < l.source().start {
+	if tail.Last < l.Source().Start {
 		return nil
 	}
-	exists, isSame, err := js.compareTail(ctx, l.topic.local.Name, tail)
+	exists, isSame, err := js.compareTail(ctx, l.Topic.Local.Name, tail)
 	if exists && !isSame {
-		return l.errDiverged("the source has another message at sequence %d", tail.Last+1)
+		return l.ErrDiverged("the source has another message at sequence %d", tail.Last+1)
 	}
 	return err
 }
@@ -375,18 +375,18 @@ func (js *jetStreamSource) compareTail(ctx context.Context, stream string, tail 
 	return true, mirroring.Sum(&r) == tail.Sum, nil
 }
 
-// continues compares the messages, because older versions of nats-server change the creation time of a stream that was
+// Continues compares the messages, because older versions of nats-server change the creation time of a stream that was
 // declared or updated before a restart.
-func (s *sourceStream) continues(ctx context.Context, t *topic) (bool, error) {
+func (s *sourceStream) Continues(ctx context.Context, t *Topic) (bool, error) {
 	var tail mirroring.Tail
-	if err := t.target.step(ctx, mirroring.StepTail, (&copiedLog{topic: t}).place(), &tail); err != nil {
+	if err := t.Target.Step(ctx, mirroring.StepTail, (&CopiedLog{Topic: t}).Place(), &tail); err != nil {
 		return false, err
 	}
-	exists, isSame, err := s.source.compareTail(ctx, t.local.Name, tail)
+	exists, isSame, err := s.source.compareTail(ctx, t.Local.Name, tail)
 	if exists || err != nil || s.source.isTrunkline {
 		return isSame, err
 	}
-	return s.hasDrained(tail, t.local.State.Address), nil
+	return s.hasDrained(tail, t.Local.State.Address), nil
 }
 
 // hasDrained reports whether a stream that lacks the last message of a copy has deleted it, and was not recreated.
@@ -408,12 +408,12 @@ func (s *sourceStream) hasDrained(tail mirroring.Tail, address string) bool {
 	return isBeforeTail(s.created) || isBeforeTail(state.LastTime) || state.Messages > 0 && isBeforeTail(state.FirstTime)
 }
 
-func (js *jetStreamSource) follow(ctx context.Context, topics []*topic) {
-	each(topics, func(t *topic) {
-		l := t.logs[0]
-		if l.isVerified {
+func (js *jetStreamSource) Follow(ctx context.Context, topics []*Topic) {
+	Each(topics, func(t *Topic) {
+		l := t.Logs[0]
+		if l.IsVerified {
 			js.followConsumers(ctx, l)
-			l.fail(js.followDeletions(ctx, l))
+			l.Fail(js.followDeletions(ctx, l))
 		}
 	})
 }

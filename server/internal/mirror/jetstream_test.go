@@ -19,6 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror/mirrortest"
 	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
 
@@ -105,7 +106,7 @@ type pipeEnd struct{ net.Conn }
 func (p pipeEnd) InProcessConn() (net.Conn, error) { return p.Conn, nil }
 
 // open returns a source that has described the stream, and an exact copy that ends at end.
-func (s *fakeStream) open(t *testing.T, end record.Offset) (*jetStreamSource, *copiedLog, *fakeServer) {
+func (s *fakeStream) open(t *testing.T, end record.Offset) (*jetStreamSource, *CopiedLog, *mirrortest.Server) {
 	var serving sync.WaitGroup
 	near, far := net.Pipe()
 	serving.Go(func() { s.serve(far) })
@@ -116,19 +117,19 @@ func (s *fakeStream) open(t *testing.T, end record.Offset) (*jetStreamSource, *c
 	}
 	t.Cleanup(conn.Close)
 	js := &jetStreamSource{config: &bridge.Mirror{Topics: bridge.Patterns{"t"}, Groups: bridge.Patterns{"c"}}, conn: conn, prefix: "$JS.API."}
-	topics, err := js.describe(t.Context())
-	if err != nil || len(topics) != 1 || topics["t"].err != nil {
+	topics, err := js.Describe(t.Context())
+	if err != nil || len(topics) != 1 || topics["t"].Err != nil {
 		t.Fatalf("got %v and %v, want only stream t", topics, err)
 	}
-	l, server := newCopy(sourceLog{}, end)
-	l.topic.source = topics["t"]
-	l.topic.local.Exact = setting.Exact
+	l, server := newCopy(SourceLog{}, end)
+	l.Topic.Source = topics["t"]
+	l.Topic.Local.Exact = setting.Exact
 	return js, l, server
 }
 
-// runInBubbles works like runRows under a fake clock, because reads of a stream end after a time.
+// runInBubbles works like mirrortest.RunRows under a fake clock, because reads of a stream end after a time.
 func runInBubbles[Row any](t *testing.T, rows map[string]Row, test func(*testing.T, Row)) {
-	runRows(t, rows, func(t *testing.T, row Row) { synctest.Test(t, func(t *testing.T) { test(t, row) }) })
+	mirrortest.RunRows(t, rows, func(t *testing.T, row Row) { synctest.Test(t, func(t *testing.T) { test(t, row) }) })
 }
 
 var leaderless = &natsgo.ClusterInfo{Replicas: []*natsgo.PeerInfo{{}}}
@@ -141,7 +142,7 @@ func TestJetStreamVerifyAndContinuesCompareTheLastMessage(t *testing.T) {
 		want      effect
 		continues bool
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"same message":     {stream: fakeStream{sequences: offsets{2, 3}, last: 3}, continues: true},
 		"another message":  {stream: fakeStream{sequences: offsets{3}, last: 3}, differs: true, want: stops},
 		"deleted message":  {stream: fakeStream{sequences: offsets{2, 4}, last: 4}},
@@ -150,19 +151,19 @@ func TestJetStreamVerifyAndContinuesCompareTheLastMessage(t *testing.T) {
 		"withheld message": {stream: fakeStream{last: 2}, withheld: 1, want: retries},
 	}, func(t *testing.T, row row) {
 		js, l, server := row.stream.open(t, 3)
-		l.source().withheld = row.withheld
+		l.Source().Withheld = row.withheld
 		var r record.Record
 		expectEffect(t, storedMessage(3).convert(&r), proceeds)
-		expect(t, "value is null", r.Value == nil, false)
-		expect(t, "timestamp", r.Timestamp, 3000)
-		server.tail.Time = r.Timestamp
+		mirrortest.Expect(t, "value is null", r.Value == nil, false)
+		mirrortest.Expect(t, "timestamp", r.Timestamp, 3000)
+		server.Tail.Time = r.Timestamp
 		if !row.differs {
-			server.tail.Sum = mirroring.Sum(&r)
+			server.Tail.Sum = mirroring.Sum(&r)
 		}
-		expectEffect(t, js.verify(t.Context(), l, server.tail), row.want)
-		continues, err := l.topic.source.rules.continues(t.Context(), l.topic)
+		expectEffect(t, js.Verify(t.Context(), l, server.Tail), row.want)
+		continues, err := l.Topic.Source.Rules.Continues(t.Context(), l.Topic)
 		expectEffect(t, err, proceeds)
-		expect(t, "continues", continues, row.continues)
+		mirrortest.Expect(t, "continues", continues, row.continues)
 	})
 }
 
@@ -172,7 +173,7 @@ func TestStreamInfoCheckAcceptsOnlyStreamsWithLeader(t *testing.T) {
 		name string
 		want effect
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"stream":          {streamInfo{Created: time.Now()}, "t", proceeds},
 		"no leader":       {streamInfo{Created: time.Now(), Cluster: leaderless}, "t", retries},
 		"no details":      {streamInfo{Details: &streams.SourceDetails{Error: "offline"}}, "t", retries},
@@ -184,8 +185,8 @@ func TestStreamInfoCheckAcceptsOnlyStreamsWithLeader(t *testing.T) {
 
 func TestApplyDetailsCountsWithheldMessagesInTheEnd(t *testing.T) {
 	s := sourceStream{state: streamState{Last: 3}, details: &streams.SourceDetails{End: 5, HasOpenTransaction: true}}
-	s.logs = []sourceLog{{end: 3}}
+	s.Logs = []SourceLog{{End: 3}}
 	s.applyDetails()
-	expect(t, "ends", s.ends(), offsets{5})
-	expect(t, "reason names sequence 4", strings.Contains(s.whyWithheld, "sequence 4 "), true)
+	mirrortest.Expect(t, "ends", s.ends(), offsets{5})
+	mirrortest.Expect(t, "reason names sequence 4", strings.Contains(s.WhyWithheld, "sequence 4 "), true)
 }

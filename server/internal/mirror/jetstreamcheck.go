@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
-func (js *jetStreamSource) survey(ctx context.Context, s *Survey) error {
+func (js *jetStreamSource) Survey(ctx context.Context, s *Survey) error {
 	s.Notes = append(s.Notes, "JetStream's API lists no users or permissions; take them from the source's configuration")
 	if js.isTrunkline {
 		s.Notes = append(s.Notes, "only some records were examined for keys and headers that change in the copy, such as those of Kafka producers; "+

@@ -63,10 +63,10 @@ const (
 // notes describes the consumers and groups that are left out on purpose.
 func (r *readers) notes(t *sourceStream) (all []string) {
 	if len(r.shortLived) > 0 {
-		all = append(all, "consumers without a durable name and with an inactive_threshold below one hour are not copied: "+listNames(r.shortLived))
+		all = append(all, "consumers without a durable name and with an inactive_threshold below one hour are not copied: "+ListNames(r.shortLived))
 	}
 	if len(r.unselected) > 0 {
-		text := "the option groups leaves out " + listNames(r.unselected)
+		text := "the option groups leaves out " + ListNames(r.unselected)
 		if t.stream.Retention() == catalog.RetentionInterest {
 			text += "; the promotion deletes the messages that no copied consumer needs"
 		}
@@ -124,40 +124,40 @@ func (js *jetStreamSource) listConsumers(ctx context.Context, stream string, t *
 	return all, nil
 }
 
-func (js *jetStreamSource) followConsumers(ctx context.Context, l *copiedLog) {
-	t := l.topic
+func (js *jetStreamSource) followConsumers(ctx context.Context, l *CopiedLog) {
+	t := l.Topic
 	var kept []string
 	groups, err := js.convertConsumers(ctx, l)
 	if err == nil {
-		err = t.target.step(ctx, mirroring.StepGroups, groups, &kept)
+		err = t.Target.Step(ctx, mirroring.StepGroups, groups, &kept)
 	}
-	t.failGroups(err)
+	t.FailGroups(err)
 	for _, g := range groups.Groups {
-		name := group.UnescapeQueue(strings.TrimPrefix(g.Name, t.local.Name+":"))
-		t.groups = append(t.groups, copiedGroup{g.Name, name})
+		name := group.UnescapeQueue(strings.TrimPrefix(g.Name, t.Local.Name+":"))
+		t.Groups = append(t.Groups, CopiedGroup{g.Name, name})
 		if slices.Contains(kept, g.Name) {
 			t.noteKept(g)
 		}
 	}
 }
 
-func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (groups mirroring.Groups, _ error) {
-	t := l.topic
+func (js *jetStreamSource) convertConsumers(ctx context.Context, l *CopiedLog) (groups mirroring.Groups, _ error) {
+	t := l.Topic
 	found := js.streamOf(t)
-	groups.Stream = t.local.Name
-	all, err := js.listConsumers(ctx, t.local.Name, found)
+	groups.Stream = t.Local.Name
+	all, err := js.listConsumers(ctx, t.Local.Name, found)
 	if err != nil {
 		return groups, err
 	}
 	t.notes = append(t.notes, all.notes(found)...)
 	for _, name := range all.others.Groups {
-		t.warnings = append(t.warnings, fmt.Sprintf("group %s is not copied: %s", name, otherGroup))
+		t.Warnings = append(t.Warnings, fmt.Sprintf("group %s is not copied: %s", name, otherGroup))
 	}
 	if all.others.Hidden > 0 {
-		t.warnings = append(t.warnings, hiddenGroups)
+		t.Warnings = append(t.Warnings, hiddenGroups)
 	}
 	if len(all.unfinished) > 0 && found.stream.Retention() == catalog.RetentionInterest {
-		t.delay("a promotion may delete unprocessed messages of consumers that the option groups leaves out: " + listNames(all.unfinished) +
+		t.delay("a promotion may delete unprocessed messages of consumers that the option groups leaves out: " + ListNames(all.unfinished) +
 			"; select them, or let them finish their messages")
 	}
 	for _, c := range all.consumers {
@@ -167,7 +167,7 @@ func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (
 			groups.Refused = append(groups.Refused, c.Name)
 			continue
 		}
-		next, err := js.resumeAt(ctx, t.local.Name, found, &c)
+		next, err := js.resumeAt(ctx, t.Local.Name, found, &c)
 		if err != nil {
 			return groups, err
 		}
@@ -175,7 +175,7 @@ func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (
 			return groups, err
 		}
 		t.notes = append(t.notes, c.notes...)
-		c.group.State.Positions = []backup.Position{{Place: l.place(), Next: min(next, l.end)}}
+		c.group.State.Positions = []backup.Position{{Place: l.Place(), Next: min(next, l.End)}}
 		groups.Groups = append(groups.Groups, c.group)
 	}
 	groups.IsPartial = all.others.HiddenConsumers > 0
@@ -189,7 +189,7 @@ func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (
 	if groups.IsPartial && found.stream.Retention() == catalog.RetentionInterest {
 		t.delay(hiddenInterest)
 	} else if groups.IsPartial {
-		t.warnings = append(t.warnings, hiddenConsumers)
+		t.Warnings = append(t.Warnings, hiddenConsumers)
 	}
 	return groups, err
 }
@@ -273,15 +273,15 @@ func (m *message) isBefore(at time.Time) bool {
 }
 
 // skipHistory makes a consumer with last_per_subject skip the messages that were outdated when it was created.
-func (js *jetStreamSource) skipHistory(ctx context.Context, l *copiedLog, c *consumer, next record.Offset) error {
-	if c.config.DeliverPolicy != "last_per_subject" || next >= l.end {
+func (js *jetStreamSource) skipHistory(ctx context.Context, l *CopiedLog, c *consumer, next record.Offset) error {
+	if c.config.DeliverPolicy != "last_per_subject" || next >= l.End {
 		return nil
 	}
-	stream := l.topic.local.Name
-	end, err := js.offsetAt(ctx, stream, c.Created, l.end)
+	stream := l.Topic.Local.Name
+	end, err := js.offsetAt(ctx, stream, c.Created, l.End)
 	if err == nil && next < end {
 		// listConsumers has checked it.
-		c.group, _ = streams.MirrorConsumer(stream, c.config, c.Created, streams.SourceEnds{Now: l.source().end, AtCreation: end})
+		c.group, _ = streams.MirrorConsumer(stream, c.config, c.Created, streams.SourceEnds{Now: l.Source().End, AtCreation: end})
 	}
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror/mirrortest"
 )
 
 // durable returns a consumer that was created together with sequence 5. options are further fields of its configuration.
@@ -23,7 +24,7 @@ func TestFollowConsumersResumesAtFirstUnacknowledgedMessage(t *testing.T) {
 		pending            int64
 		want               record.Offset
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"nothing delivered":  {want: 1},
 		"all acknowledged":   {floor: 4, delivered: 6, want: 6},
 		"one unacknowledged": {floor: 4, delivered: 6, pending: 1, want: 4},
@@ -45,8 +46,8 @@ func TestFollowConsumersResumesAtFirstUnacknowledgedMessage(t *testing.T) {
 		stream.consumers = listing{Total: 1, Consumers: []consumerInfo{c}}
 		js, l, server := stream.open(t, 8)
 		js.followConsumers(t.Context(), l)
-		expect(t, "committed offsets", server.committed(), offsets{row.want})
-		expect(t, "names", l.topic.groups, []copiedGroup{{"t:c", "c"}})
+		mirrortest.Expect(t, "committed offsets", server.Committed(), offsets{row.want})
+		mirrortest.Expect(t, "names", l.Topic.Groups, []CopiedGroup{{"t:c", "c"}})
 	})
 }
 
@@ -60,7 +61,7 @@ func TestFollowConsumersDelaysPromotionWhileConsumerIsMissing(t *testing.T) {
 	ephemeral := func(_ *fakeStream, c *consumerInfo) { c.Config = []byte(`{"ack_policy":"explicit"}`) }
 	hidden := func(s *fakeStream, _ *consumerInfo) { s.consumers.Others.HiddenConsumers = 1 }
 	unread := func(_ *fakeStream, c *consumerInfo) { c.Name, c.Pending = "other", 1 }
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"ephemeral":               {change: ephemeral, copied: 1},
 		"ephemeral in a log":      {retention: "limits", change: ephemeral},
 		"hidden":                  {change: hidden, copied: 1, isPartial: true, waits: true},
@@ -79,10 +80,10 @@ func TestFollowConsumersDelaysPromotionWhileConsumerIsMissing(t *testing.T) {
 		row.change(&stream, &stream.consumers.Consumers[0])
 		js, l, server := stream.open(t, 0)
 		js.followConsumers(t.Context(), l)
-		expect(t, "copied consumers", len(server.groups.Groups), row.copied)
-		expect(t, "refused consumers", len(server.groups.Refused), row.refused)
-		expect(t, "partial", server.groups.IsPartial, row.isPartial)
-		expect(t, "promotion waits", l.topic.pending != "", row.waits)
+		mirrortest.Expect(t, "copied consumers", len(server.Groups.Groups), row.copied)
+		mirrortest.Expect(t, "refused consumers", len(server.Groups.Refused), row.refused)
+		mirrortest.Expect(t, "partial", server.Groups.IsPartial, row.isPartial)
+		mirrortest.Expect(t, "promotion waits", l.Topic.Pending != "", row.waits)
 	})
 }
 
@@ -103,11 +104,11 @@ func TestFollowConsumersSkipsOnlyHistoryFromBeforeTheCreation(t *testing.T) {
 		stream := fakeStream{sequences: offsets{1, 2, 3, 4, 5, 6}, last: 6, consumers: listing{Total: 1, Consumers: []consumerInfo{c}}}
 		js, l, server := stream.open(t, 6)
 		js.followConsumers(t.Context(), l)
-		expect(t, "committed offsets", server.committed(), []uint64{row.delivered})
-		for _, g := range server.groups.Groups {
+		mirrortest.Expect(t, "committed offsets", server.Committed(), []uint64{row.delivered})
+		for _, g := range server.Groups.Groups {
 			var stored struct{ Ends offsets }
 			expectEffect(t, json.Unmarshal(g.Consumer, &stored), proceeds)
-			expect(t, "end of the history", stored.Ends, row.want)
+			mirrortest.Expect(t, "end of the history", stored.Ends, row.want)
 		}
 	})
 }

@@ -32,15 +32,15 @@ type deletions struct {
 
 // followDeletions removes the copied messages that the source has deleted since. If there are too many deleted
 // sequences to list, it scans the remaining messages instead, which can take several checks.
-func (js *jetStreamSource) followDeletions(ctx context.Context, l *copiedLog) (err error) {
-	t := l.topic
+func (js *jetStreamSource) followDeletions(ctx context.Context, l *CopiedLog) (err error) {
+	t := l.Topic
 	d := &t.deletions
 	state := &js.streamOf(t).state
 	total := int64(state.Last) - state.Messages
 	switch {
-	case state.gaps() == 0 || l.end <= state.start():
+	case state.gaps() == 0 || l.End <= state.start():
 		*d = deletions{applied: total}
-	case d.applied == total, t.local.Exact != setting.Exact:
+	case d.applied == total, t.Local.Exact != setting.Exact:
 	case l.hasSameCount(ctx, state): // only the start has moved
 		*d = deletions{applied: total}
 	case state.gaps() <= deletedListMax, !js.isTrunkline && state.gaps() <= min(longListShare*state.Messages, longListMax):
@@ -48,20 +48,20 @@ func (js *jetStreamSource) followDeletions(ctx context.Context, l *copiedLog) (e
 	default:
 		err = js.removeUnlisted(ctx, l, total)
 	}
-	if d.applied != total || t.local.Exact == setting.ExactStarting {
-		t.lacksDeletions = true
+	if d.applied != total || t.Local.Exact == setting.ExactStarting {
+		t.LacksDeletions = true
 	}
 	return err
 }
 
 // hasSameCount reports whether a complete copy has as many messages as its source, and therefore the same messages.
-func (l *copiedLog) hasSameCount(ctx context.Context, state *streamState) bool {
+func (l *CopiedLog) hasSameCount(ctx context.Context, state *streamState) bool {
 	var tail mirroring.Tail
-	return l.end == state.Last && l.topic.target.step(ctx, mirroring.StepTail, l.place(), &tail) == nil && tail.Live == state.Messages
+	return l.End == state.Last && l.Topic.Target.Step(ctx, mirroring.StepTail, l.Place(), &tail) == nil && tail.Live == state.Messages
 }
 
-func (js *jetStreamSource) removeListed(ctx context.Context, l *copiedLog, total int64) error {
-	state, err := js.currentState(ctx, l.topic, true)
+func (js *jetStreamSource) removeListed(ctx context.Context, l *CopiedLog, total int64) error {
+	state, err := js.currentState(ctx, l.Topic, true)
 	if err != nil {
 		return err
 	}
@@ -75,19 +75,19 @@ func (js *jetStreamSource) removeListed(ctx context.Context, l *copiedLog, total
 	}
 	err = l.remove(ctx, gaps)
 	if err == nil {
-		l.topic.deletions = deletions{applied: total}
+		l.Topic.deletions = deletions{applied: total}
 	}
 	return err
 }
 
-func (js *jetStreamSource) removeUnlisted(ctx context.Context, l *copiedLog, total int64) error {
-	d := l.topic.deletions
+func (js *jetStreamSource) removeUnlisted(ctx context.Context, l *CopiedLog, total int64) error {
+	d := l.Topic.deletions
 	if d.scanned == 0 {
 		d.scanned = total
-		d.rest = offsetrange.Range{From: l.source().start, To: l.end}
+		d.rest = offsetrange.Range{From: l.Source().Start, To: l.End}
 	}
 	var gaps offsetrange.List
-	for until := time.Now().Add(copyTimeMin); d.rest.From < d.rest.To && time.Now().Before(until); {
+	for until := time.Now().Add(CopyTimeMin); d.rest.From < d.rest.To && time.Now().Before(until); {
 		found, next, err := js.read(ctx, l, d.rest)
 		if err != nil {
 			return err
@@ -95,7 +95,7 @@ func (js *jetStreamSource) removeUnlisted(ctx context.Context, l *copiedLog, tot
 		gaps = gapsBetween(gaps, found, offsetrange.Range{From: d.rest.From, To: next})
 		d.rest.From = next
 	}
-	if _, err := js.checkGaps(ctx, l.topic, gaps); err != nil {
+	if _, err := js.checkGaps(ctx, l.Topic, gaps); err != nil {
 		return err
 	}
 	if err := l.remove(ctx, gaps); err != nil {
@@ -104,13 +104,13 @@ func (js *jetStreamSource) removeUnlisted(ctx context.Context, l *copiedLog, tot
 	if d.rest.From >= d.rest.To {
 		d = deletions{applied: d.scanned}
 	}
-	l.topic.deletions = d
+	l.Topic.deletions = d
 	return nil
 }
 
 // checkGaps compares the gaps that a read has found with the source's own count, because nats-server also reports a
 // message as missing if it cannot read the message. It returns the present start of the stream.
-func (js *jetStreamSource) checkGaps(ctx context.Context, t *topic, gaps offsetrange.List) (record.Offset, error) {
+func (js *jetStreamSource) checkGaps(ctx context.Context, t *Topic, gaps offsetrange.List) (record.Offset, error) {
 	state, err := js.currentState(ctx, t, false)
 	if err == nil && gaps.CountIn(state.start(), state.Last) > state.gaps() {
 		err = errors.New("the source has not returned all messages that it counts")
@@ -118,6 +118,6 @@ func (js *jetStreamSource) checkGaps(ctx context.Context, t *topic, gaps offsetr
 	return state.start(), err
 }
 
-func (l *copiedLog) remove(ctx context.Context, gaps offsetrange.List) error {
-	return l.topic.target.step(ctx, mirroring.StepRemove, mirroring.Removal{Place: l.place(), Removed: backup.Ranges(gaps)}, nil)
+func (l *CopiedLog) remove(ctx context.Context, gaps offsetrange.List) error {
+	return l.Topic.Target.Step(ctx, mirroring.StepRemove, mirroring.Removal{Place: l.Place(), Removed: backup.Ranges(gaps)}, nil)
 }

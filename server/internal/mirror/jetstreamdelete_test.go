@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror/mirrortest"
 )
 
 func TestFollowDeletionsRemovesExactlyTheDeletedMessages(t *testing.T) {
@@ -37,13 +38,13 @@ func TestFollowDeletionsRemovesExactlyTheDeletedMessages(t *testing.T) {
 	}, func(t *testing.T, row row) {
 		row.stream.sequences, row.stream.last = offsets{2, 4, 5}, 6
 		js, l, server := row.stream.open(t, 6-row.lag)
-		server.tail.Live = row.live
-		server.refused = row.refused
-		l.topic.deletions.applied = row.applied
-		l.topic.local.Exact = cmp.Or(row.exact, setting.Exact)
-		js.follow(t.Context(), []*topic{l.topic})
-		expect(t, "removed", server.removed, row.want)
-		expect(t, "lacks deletions", l.topic.lacksDeletions, row.isIncomplete)
+		server.Tail.Live = row.live
+		server.Refused = row.refused
+		l.Topic.deletions.applied = row.applied
+		l.Topic.Local.Exact = cmp.Or(row.exact, setting.Exact)
+		js.Follow(t.Context(), []*Topic{l.Topic})
+		mirrortest.Expect(t, "removed", server.Removed, row.want)
+		mirrortest.Expect(t, "lacks deletions", l.Topic.LacksDeletions, row.isIncomplete)
 	})
 }
 
@@ -53,7 +54,7 @@ func TestStreamConfigureMakesCopyExactOnlyForGaps(t *testing.T) {
 		id           string
 		before, want setting.Exactness
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"no gap":      {0, "copy", "", ""},
 		"new copy":    {1, "", "", setting.Exact},
 		"first step":  {1, "copy", "", setting.ExactStarting},
@@ -62,9 +63,9 @@ func TestStreamConfigureMakesCopyExactOnlyForGaps(t *testing.T) {
 	}, func(t *testing.T, row row) {
 		stream := fakeStream{sequences: offsets{1}, last: 1 + row.gaps}
 		_, l, server := stream.open(t, 0)
-		l.topic.local.ID = row.id
-		l.topic.local.Exact = row.before
-		expectEffect(t, l.topic.put(t.Context(), l.topic.local.State), proceeds)
-		expect(t, "exactness", setting.ParseStream(server.topic.Stream).Exact, row.want)
+		l.Topic.Local.ID = row.id
+		l.Topic.Local.Exact = row.before
+		expectEffect(t, l.Topic.put(t.Context(), l.Topic.Local.State), proceeds)
+		mirrortest.Expect(t, "exactness", setting.ParseStream(server.Topic.Stream).Exact, row.want)
 	})
 }

@@ -84,7 +84,7 @@ func (js *jetStreamSource) get(ctx context.Context, stream, subject string, star
 			return nil, err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
+	ctx, cancel := context.WithTimeout(ctx, SourceTimeout)
 	defer cancel()
 	responses := make([]getResponse, len(starts))
 	for range responses {
@@ -122,58 +122,58 @@ func (js *jetStreamSource) first(ctx context.Context, stream string, within offs
 
 // read returns all messages of a range that are below next. It stops when it has its share of the memory, or a second
 // has passed.
-func (js *jetStreamSource) read(ctx context.Context, l *copiedLog, within offsetrange.Range) (all []*message, next record.Offset, _ error) {
-	state := &js.streamOf(l.topic).state
-	until := time.Now().Add(copyTimeMin)
+func (js *jetStreamSource) read(ctx context.Context, l *CopiedLog, within offsetrange.Range) (all []*message, next record.Offset, _ error) {
+	state := &js.streamOf(l.Topic).state
+	until := time.Now().Add(CopyTimeMin)
 	s := sweep{
-		pace: &l.pace, bytesMax: readBytes(js.config, connectionsMax), usualBytes: int(state.Bytes / max(state.Messages, 1)),
+		pace: &l.pace, bytesMax: ReadBytes(js.config, connectionsMax), usualBytes: int(state.Bytes / max(state.Messages, 1)),
 		isLate: func() bool { return !time.Now().Before(until) },
-		get:    func(starts []record.Offset) ([]*message, error) { return js.get(ctx, l.topic.local.Name, ">", starts) },
+		get:    func(starts []record.Offset) ([]*message, error) { return js.get(ctx, l.Topic.Local.Name, ">", starts) },
 	}
 	return s.read(within)
 }
 
-func (js *jetStreamSource) copy(ctx context.Context, logs []*copiedLog, until time.Time) {
+func (js *jetStreamSource) Copy(ctx context.Context, logs []*CopiedLog, until time.Time) {
 	rand.Shuffle(len(logs), func(i, j int) { logs[i], logs[j] = logs[j], logs[i] }) // the first streams can take all the time
-	each(logs, func(l *copiedLog) {
-		for time.Now().Before(until) && l.position() < l.source().end {
-			before := l.end
-			l.fail(js.copyOnce(ctx, l))
-			if l.end == before || !l.isVerified {
+	Each(logs, func(l *CopiedLog) {
+		for time.Now().Before(until) && l.Position() < l.Source().End {
+			before := l.End
+			l.Fail(js.copyOnce(ctx, l))
+			if l.End == before || !l.IsVerified {
 				return
 			}
 		}
 	})
 }
 
-func (js *jetStreamSource) copyOnce(ctx context.Context, l *copiedLog) error {
-	t := l.topic
-	found, next, err := js.read(ctx, l, offsetrange.Range{From: l.position(), To: l.source().end})
+func (js *jetStreamSource) copyOnce(ctx context.Context, l *CopiedLog) error {
+	t := l.Topic
+	found, next, err := js.read(ctx, l, offsetrange.Range{From: l.Position(), To: l.Source().End})
 	if err != nil {
 		return err
 	}
-	gaps := gapsBetween(nil, found, offsetrange.Range{From: l.position(), To: next})
+	gaps := gapsBetween(nil, found, offsetrange.Range{From: l.Position(), To: next})
 	start, err := js.checkGaps(ctx, t, gaps)
 	if err != nil {
 		return err
 	}
-	if gaps.CountIn(start, next) > 0 && t.local.Exact != setting.Exact {
+	if gaps.CountIn(start, next) > 0 && t.Local.Exact != setting.Exact {
 		return nil // the next check makes the copy exact
 	}
-	if state := t.local.State; !state.Altered && slices.ContainsFunc(found, (*message).isAltered) {
+	if state := t.Local.State; !state.Altered && slices.ContainsFunc(found, (*message).isAltered) {
 		state.Altered = true
-		if err := t.store(ctx, state); err != nil {
+		if err := t.Store(ctx, state); err != nil {
 			return err
 		}
 	}
-	err = t.target.write(ctx, l, func(w *restorelog.Writer) error {
+	err = t.Target.Write(ctx, l, func(w *restorelog.Writer) error {
 		if err := addMessages(ctx, w, found); err != nil {
 			return err
 		}
 		return w.Fill(ctx, next)
 	})
 	if js.streamOf(t).stream.IsLog() {
-		t.overtaken += gaps.CountBelow(min(start, l.end))
+		t.overtaken += gaps.CountBelow(min(start, l.End))
 	}
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror/mirrortest"
 )
 
 func TestJetStreamCopyWritesMessagesAtTheirSequences(t *testing.T) {
@@ -37,12 +38,12 @@ func TestJetStreamCopyWritesMessagesAtTheirSequences(t *testing.T) {
 		js, l, server := row.stream.open(t, row.end)
 		l.pace.getsPeak = getsMax // one read gets all messages
 		if row.isInexact {
-			l.topic.local.Exact = setting.ExactStarting
+			l.Topic.Local.Exact = setting.ExactStarting
 		}
-		js.copy(t.Context(), l.topic.logs, time.Now().Add(time.Hour))
-		expectEffect(t, l.err, row.effect)
-		expect(t, "batches", server.batches(), row.want)
-		expect(t, "lost offsets", l.topic.overtaken, row.overtaken)
+		js.Copy(t.Context(), l.Topic.Logs, time.Now().Add(time.Hour))
+		expectEffect(t, l.Err, row.effect)
+		mirrortest.Expect(t, "batches", server.Batches(), row.want)
+		mirrortest.Expect(t, "lost offsets", l.Topic.overtaken, row.overtaken)
 	})
 }
 
@@ -65,9 +66,9 @@ func TestJetStreamCopyMarksTheCopyBeforeItWritesAlteredRecords(t *testing.T) {
 	}, func(t *testing.T, row row) {
 		stream := fakeStream{sequences: offsets{1}, last: 1, fieldsSum: row.sum}
 		js, l, server := stream.open(t, 0)
-		server.refused = row.refused
+		server.Refused = row.refused
 		expectEffect(t, js.copyOnce(t.Context(), l), row.effect)
-		expect(t, "altered", server.topic.State.Altered, row.isAltered)
-		expect(t, "batches", server.batches(), row.want)
+		mirrortest.Expect(t, "altered", server.Topic.State.Altered, row.isAltered)
+		mirrortest.Expect(t, "batches", server.Batches(), row.want)
 	})
 }

@@ -67,7 +67,7 @@ func openKafka(ctx context.Context, c *bridge.Mirror, dialer nats.Dialer) (*kafk
 
 // dialKafka reads the TLS files for each connection, so that they can be renewed.
 func dialKafka(ctx context.Context, dialer nats.Dialer, host string, files *bridge.TLS) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, sourceTimeout/2)
+	ctx, cancel := context.WithTimeout(ctx, SourceTimeout/2)
 	defer cancel()
 	conn, err := dialer.DialContext(ctx, "tcp", host)
 	if err != nil || files == nil {
@@ -135,7 +135,7 @@ func newKafkaClient(ctx context.Context, options []kgo.Opt) (*kgo.Client, error)
 
 // ping returns nil if a bootstrap broker accepts the client. Otherwise it prefers a refusal to the failure of a connection.
 func ping(ctx context.Context, client *kgo.Client) error {
-	pinging, cancel := context.WithTimeout(ctx, 2*sourceTimeout)
+	pinging, cancel := context.WithTimeout(ctx, 2*SourceTimeout)
 	defer cancel()
 	err := client.Ping(pinging) // it returns only the last broker's error
 	seeds := client.SeedBrokers()
@@ -143,7 +143,7 @@ func ping(ctx context.Context, client *kgo.Client) error {
 		return err
 	}
 	outcomes := make(chan error, len(seeds))
-	each(seeds, func(seed *kgo.Broker) {
+	Each(seeds, func(seed *kgo.Broker) {
 		_, err := ask[*kmsg.MetadataResponse](ctx, seed, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}})
 		outcomes <- err
 	})
@@ -159,9 +159,9 @@ func ping(ctx context.Context, client *kgo.Client) error {
 	return err
 }
 
-func (k *kafkaSource) close() { k.client.Close() }
+func (k *kafkaSource) Close() { k.client.Close() }
 
-func (k *kafkaSource) visibility() (v visibility) {
+func (k *kafkaSource) Visibility() (v Visibility) {
 	c := k.config
 	if c.User != "" || c.TLS != nil && c.TLS.Cert != "" {
 		v.notes = []string{hiddenNote("the topics and groups that %s may not describe", c.User)}
@@ -174,7 +174,7 @@ func (k *kafkaSource) visibility() (v visibility) {
 
 // ask sends a request, to one broker or wherever the client routes it.
 func ask[R kmsg.Response](ctx context.Context, to kmsg.Requestor, r kmsg.Request) (response R, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
+	ctx, cancel := context.WithTimeout(ctx, SourceTimeout)
 	defer cancel()
 	got, err := to.Request(ctx, r)
 	if err != nil {

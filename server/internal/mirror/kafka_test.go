@@ -18,6 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror/mirrortest"
 )
 
 // oldKafka is the broker up:1. It offers only PLAIN, and its topic t has no id. Other addresses refuse connections.
@@ -104,7 +105,7 @@ func openFakeKafka(t *testing.T, c bridge.Mirror, respond func(kmsg.Request, kms
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(k.close)
+	t.Cleanup(k.Close)
 	k.topics = map[string]*kafkaTopic{"t": {}}
 	return k
 }
@@ -115,9 +116,9 @@ func TestLogInFindsTheMechanismWhileTheLastBrokerIsDown(t *testing.T) {
 
 func TestFetchNamesATopicWithoutAnID(t *testing.T) {
 	k := openOldKafka(t, bridge.Mirror{Kafka: "up:1"})
-	copied := &topic{local: mirroring.Copy{Name: "t"}, source: &sourceTopic{logs: []sourceLog{{end: 1}}}}
-	copied.logs = []*copiedLog{{topic: copied}}
-	if b, err := k.fetchBatch(t.Context(), copied.logs[0], 0); b == nil || err != nil {
+	copied := &Topic{Local: mirroring.Copy{Name: "t"}, Source: &SourceTopic{Logs: []SourceLog{{End: 1}}}}
+	copied.Logs = []*CopiedLog{{Topic: copied}}
+	if b, err := k.fetchBatch(t.Context(), copied.Logs[0], 0); b == nil || err != nil {
 		t.Errorf("got %v, %v", b, err)
 	}
 }
@@ -125,9 +126,9 @@ func TestFetchNamesATopicWithoutAnID(t *testing.T) {
 func TestKafkaContinuesOnlyATopicThatGetsItsFirstID(t *testing.T) {
 	none, first := strings.Repeat("00", 16), strings.Repeat("01", 16)
 	for stored, want := range map[string]bool{"a/" + none: true, "b/" + none: false, "a/" + strings.Repeat("02", 16): false} {
-		copied := &topic{local: mirroring.Copy{State: mirroring.State{Source: stored}}}
-		found := kafkaTopic{sourceTopic: sourceTopic{id: "a/" + first}}
-		if got, _ := found.continues(t.Context(), copied); got != want {
+		copied := &Topic{Local: mirroring.Copy{State: mirroring.State{Source: stored}}}
+		found := kafkaTopic{SourceTopic: SourceTopic{ID: "a/" + first}}
+		if got, _ := found.Continues(t.Context(), copied); got != want {
 			t.Errorf("%s: got %t", stored, got)
 		}
 	}
@@ -169,7 +170,7 @@ func TestLogInSendsRefusedPasswordWithPlainOnlyOverTLS(t *testing.T) {
 		if err == nil {
 			client.Close()
 		}
-		expect(t, "logged in", err == nil, row.isSent)
-		expect(t, "password was sent", isSent.Load(), row.isSent)
+		mirrortest.Expect(t, "logged in", err == nil, row.isSent)
+		mirrortest.Expect(t, "password was sent", isSent.Load(), row.isSent)
 	})
 }

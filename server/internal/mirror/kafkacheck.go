@@ -17,7 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
-func (k *kafkaSource) survey(ctx context.Context, s *Survey) error {
+func (k *kafkaSource) Survey(ctx context.Context, s *Survey) error {
 	topics := k.topics
 	sizes, err := k.topicSizes(ctx, topics)
 	if err != nil {
@@ -33,7 +33,7 @@ func (k *kafkaSource) survey(ctx context.Context, s *Survey) error {
 			readable = append(readable, d)
 		}
 	}
-	each(readable, func(d *SurveyedTopic) { d.fail(k.tryRead(ctx, d.Name, d.source)) })
+	Each(readable, func(d *SurveyedTopic) { d.fail(k.tryRead(ctx, d.Name, d.Source)) })
 	if err := k.surveyUsers(ctx, s); err != nil {
 		s.Notes = append(s.Notes, "the SCRAM users cannot be listed: "+err.Error())
 	}
@@ -47,14 +47,14 @@ func (k *kafkaSource) survey(ctx context.Context, s *Survey) error {
 }
 
 // tryRead fetches the oldest batch of the longest partition, which shows a missing permission or an old format.
-func (k *kafkaSource) tryRead(ctx context.Context, name string, source *sourceTopic) error {
-	t := &topic{local: mirroring.Copy{Name: name}, source: source}
-	for id := range source.logs {
-		t.logs = append(t.logs, &copiedLog{topic: t, id: partition.ID(id)})
+func (k *kafkaSource) tryRead(ctx context.Context, name string, source *SourceTopic) error {
+	t := &Topic{Local: mirroring.Copy{Name: name}, Source: source}
+	for id := range source.Logs {
+		t.Logs = append(t.Logs, &CopiedLog{Topic: t, ID: partition.ID(id)})
 	}
-	length := func(l *copiedLog) record.Offset { return l.source().end - l.source().start }
-	longest := slices.MaxFunc(t.logs, func(a, b *copiedLog) int { return cmp.Compare(length(a), length(b)) })
-	_, err := k.fetchBatch(ctx, longest, longest.position())
+	length := func(l *CopiedLog) record.Offset { return l.Source().End - l.Source().Start }
+	longest := slices.MaxFunc(t.Logs, func(a, b *CopiedLog) int { return cmp.Compare(length(a), length(b)) })
+	_, err := k.fetchBatch(ctx, longest, longest.Position())
 	if errors.Is(err, kerr.OffsetOutOfRange) { // retention has just moved the start
 		return nil
 	}
@@ -63,7 +63,7 @@ func (k *kafkaSource) tryRead(ctx context.Context, name string, source *sourceTo
 
 // topicSizes returns the bytes that the leaders have.
 func (k *kafkaSource) topicSizes(ctx context.Context, topics map[string]*kafkaTopic) (map[string]int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
+	ctx, cancel := context.WithTimeout(ctx, SourceTimeout)
 	defer cancel()
 	sizes := make(map[string]int64)
 	for _, shard := range k.client.RequestSharded(ctx, kmsg.NewPtrDescribeLogDirsRequest()) {
@@ -133,7 +133,7 @@ func (k *kafkaSource) surveyACLs(ctx context.Context, s *Survey) error {
 func (k *kafkaSource) describeAgain(ctx context.Context) map[string]*kafkaTopic {
 	first := k.topics
 	defer func() { k.topics = first }()
-	if _, err := k.describe(ctx); err != nil {
+	if _, err := k.Describe(ctx); err != nil {
 		return nil // the numbers are reported as unknown
 	}
 	return k.topics
@@ -152,7 +152,7 @@ func (k *kafkaSource) surveyGroups(ctx context.Context, topics map[string]*kafka
 		}
 		for _, committed := range g.offsets {
 			t := topics[committed.Topic]
-			if t == nil || t.err != nil {
+			if t == nil || t.Err != nil {
 				continue
 			}
 			d := SurveyedGroup{Name: name, Topic: committed.Topic}
@@ -164,7 +164,7 @@ func (k *kafkaSource) surveyGroups(ctx context.Context, topics map[string]*kafka
 					d.Error = err.Error()
 				}
 				if l := t.logAt(p.Partition); l != nil && (hasOffset(p) || g.beginsAtFirst(committed)) {
-					d.Lag += int64(max(l.end-max(l.start, record.Offset(p.Offset)), 0))
+					d.Lag += int64(max(l.End-max(l.Start, record.Offset(p.Offset)), 0))
 				}
 			}
 			d.IsShare = g.share != nil

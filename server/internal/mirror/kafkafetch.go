@@ -37,38 +37,38 @@ func (fetchByName) MaxVersion() int16 { return fetchByIDVersion - 1 }
 
 // fetchPlan describes a fetch from one leader.
 type fetchPlan struct {
-	logs   []*copiedLog
-	offset func(*copiedLog) record.Offset
+	logs   []*CopiedLog
+	offset func(*CopiedLog) record.Offset
 	bytes  int // the first batch is returned even if it is larger
 }
 
 // fetch returns committed batches. A throttled response has no partitions.
-func (k *kafkaSource) fetch(ctx context.Context, plan fetchPlan) (map[*copiedLog]*fetched, error) {
+func (k *kafkaSource) fetch(ctx context.Context, plan fetchPlan) (map[*CopiedLog]*fetched, error) {
 	r := kmsg.NewPtrFetchRequest()
 	r.IsolationLevel = readCommitted
 	r.MinBytes = 1
 	r.MaxBytes = int32(plan.bytes)
 	r.MaxWaitMillis = int32(fetchWait.Milliseconds())
-	byName := make(map[string]*topic)
-	byID := make(map[[16]byte]*topic)
-	index := make(map[*topic]int)
+	byName := make(map[string]*Topic)
+	byID := make(map[[16]byte]*Topic)
+	index := make(map[*Topic]int)
 	for _, l := range plan.logs {
-		t := l.topic
-		if byName[t.local.Name] == nil {
-			byName[t.local.Name] = t
-			byID[k.topics[t.local.Name].kafkaID] = t
+		t := l.Topic
+		if byName[t.Local.Name] == nil {
+			byName[t.Local.Name] = t
+			byID[k.topics[t.Local.Name].kafkaID] = t
 			index[t] = len(r.Topics)
-			r.Topics = append(r.Topics, kmsg.FetchRequestTopic{Topic: t.local.Name, TopicID: k.topics[t.local.Name].kafkaID})
+			r.Topics = append(r.Topics, kmsg.FetchRequestTopic{Topic: t.Local.Name, TopicID: k.topics[t.Local.Name].kafkaID})
 		}
 		p := kmsg.NewFetchRequestTopicPartition()
-		p.Partition = int32(l.id)
-		p.CurrentLeaderEpoch = l.source().epoch
+		p.Partition = int32(l.ID)
+		p.CurrentLeaderEpoch = l.Source().Epoch
 		p.FetchOffset = int64(plan.offset(l))
 		p.PartitionMaxBytes = int32(min(plan.bytes, partitionBytesMax))
 		asked := &r.Topics[index[t]]
 		asked.Partitions = append(asked.Partitions, p)
 	}
-	leader := k.client.Broker(int(plan.logs[0].source().leader))
+	leader := k.client.Broker(int(plan.logs[0].Source().leader))
 	var request kmsg.Request = r
 	if byID[noTopicID] != nil {
 		request = fetchByName{r}
@@ -80,12 +80,12 @@ func (k *kafkaSource) fetch(ctx context.Context, plan fetchPlan) (map[*copiedLog
 	if err != nil {
 		return nil, err
 	}
-	all := make(map[*copiedLog]*fetched)
+	all := make(map[*CopiedLog]*fetched)
 	for _, found := range response.Topics {
 		t := cmp.Or(byName[found.Topic], byID[found.TopicID])
 		for i, p := range found.Partitions {
-			if t != nil && p.Partition >= 0 && int(p.Partition) < len(t.logs) {
-				all[t.logs[p.Partition]] = &found.Partitions[i]
+			if t != nil && p.Partition >= 0 && int(p.Partition) < len(t.Logs) {
+				all[t.Logs[p.Partition]] = &found.Partitions[i]
 			}
 		}
 	}
@@ -95,7 +95,7 @@ func (k *kafkaSource) fetch(ctx context.Context, plan fetchPlan) (map[*copiedLog
 	return all, cmp.Or(kerr.ErrorForCode(response.ErrorCode), err)
 }
 
-func hasBatches(all map[*copiedLog]*fetched) bool {
+func hasBatches(all map[*CopiedLog]*fetched) bool {
 	for _, p := range all {
 		if len(p.RecordBatches) > 0 {
 			return true
@@ -105,7 +105,7 @@ func hasBatches(all map[*copiedLog]*fetched) bool {
 }
 
 // checkTopicIDs returns an error if a fetch by name may have read a recreated topic.
-func (k *kafkaSource) checkTopicIDs(ctx context.Context, leader kmsg.Requestor, topics map[string]*topic) error {
+func (k *kafkaSource) checkTopicIDs(ctx context.Context, leader kmsg.Requestor, topics map[string]*Topic) error {
 	r := kmsg.NewPtrMetadataRequest()
 	for name := range topics {
 		r.Topics = append(r.Topics, kmsg.MetadataRequestTopic{Topic: &name})
@@ -115,24 +115,24 @@ func (k *kafkaSource) checkTopicIDs(ctx context.Context, leader kmsg.Requestor, 
 		return err
 	}
 	for _, found := range response.Topics {
-		if t := topics[textOf(found.Topic)]; t != nil && k.topics[t.local.Name].kafkaID != found.TopicID {
-			return fmt.Errorf("source topic %s has changed during a fetch", t.local.Name)
+		if t := topics[textOf(found.Topic)]; t != nil && k.topics[t.Local.Name].kafkaID != found.TopicID {
+			return fmt.Errorf("source topic %s has changed during a fetch", t.Local.Name)
 		}
 	}
 	return nil
 }
 
-func (k *kafkaSource) copy(ctx context.Context, logs []*copiedLog, until time.Time) {
-	byLeader := make(map[int32][]*copiedLog)
+func (k *kafkaSource) Copy(ctx context.Context, logs []*CopiedLog, until time.Time) {
+	byLeader := make(map[int32][]*CopiedLog)
 	for _, l := range logs {
-		byLeader[l.source().leader] = append(byLeader[l.source().leader], l)
+		byLeader[l.Source().leader] = append(byLeader[l.Source().leader], l)
 	}
 	var readers sync.WaitGroup
 	for _, led := range byLeader {
 		readers.Go(func() {
 			for len(led) > 0 && time.Now().Before(until) {
-				k.copyOnce(ctx, led, readBytes(k.config, len(byLeader)))
-				led = slices.DeleteFunc(led, func(l *copiedLog) bool { return !l.isVerified })
+				k.copyOnce(ctx, led, ReadBytes(k.config, len(byLeader)))
+				led = slices.DeleteFunc(led, func(l *CopiedLog) bool { return !l.IsVerified })
 			}
 		})
 	}
@@ -140,42 +140,42 @@ func (k *kafkaSource) copy(ctx context.Context, logs []*copiedLog, until time.Ti
 }
 
 // copyOnce appends one response of a leader. The order of the logs changes, because the first logs can fill a response.
-func (k *kafkaSource) copyOnce(ctx context.Context, logs []*copiedLog, size int) {
+func (k *kafkaSource) copyOnce(ctx context.Context, logs []*CopiedLog, size int) {
 	rand.Shuffle(len(logs), func(i, j int) { logs[i], logs[j] = logs[j], logs[i] })
-	all, err := k.fetch(ctx, fetchPlan{logs: logs, offset: (*copiedLog).position, bytes: size})
+	all, err := k.fetch(ctx, fetchPlan{logs: logs, offset: (*CopiedLog).Position, bytes: size})
 	hadRoom := !hasBatches(all)
-	var due []*copiedLog
+	var due []*CopiedLog
 	for _, l := range logs {
 		switch p := all[l]; {
 		case err != nil:
-			l.fail(err)
+			l.Fail(err)
 		case p == nil:
 		case p.ErrorCode != 0:
-			l.fail(kafkaError(p.ErrorCode, "Read"))
+			l.Fail(kafkaError(p.ErrorCode, "Read"))
 		case len(p.RecordBatches) > 0:
 			l.emptyFetches = 0
 			l.isBlocked = false
 			due = append(due, l)
-		case int64(l.position()) >= p.LastStableOffset:
-			l.err = nil
+		case int64(l.Position()) >= p.LastStableOffset:
+			l.Err = nil
 			l.isBlocked = p.LastStableOffset < p.HighWatermark
-		case hadRoom && l.topic.source.settings.IsCompacted() && !k.topics[l.topic.local.Name].isTrunkline:
+		case hadRoom && l.Topic.Source.Settings.IsCompacted() && !k.topics[l.Topic.Local.Name].isTrunkline:
 			l.emptyFetches++
 			if l.emptyFetches >= emptyFetchesMax {
 				due = append(due, l)
 			}
 		}
 	}
-	each(due, func(l *copiedLog) {
-		l.fail(l.topic.target.write(ctx, l, func(w *restorelog.Writer) error { return l.addFetched(ctx, w, all[l]) }))
+	Each(due, func(l *CopiedLog) {
+		l.Fail(l.Topic.Target.Write(ctx, l, func(w *restorelog.Writer) error { return l.addFetched(ctx, w, all[l]) }))
 	})
 }
 
 var errOldFormat = errors.New("it has records in the message format from before Kafka 0.11; " +
 	"copy the topic with MirrorMaker, or wait until retention has deleted them")
 
-// cutBatch returns the first batch of a response. It returns nil at the end, where a batch may be cut off.
-func cutBatch(data []byte) (b record.Batch, rest []byte, _ error) {
+// CutBatch returns the first batch of a response. It returns nil at the end, where a batch may be cut off.
+func CutBatch(data []byte) (b record.Batch, rest []byte, _ error) {
 	const magicAt = 16
 	if len(data) > magicAt && data[magicAt] < 2 {
 		return nil, nil, errOldFormat
@@ -191,25 +191,25 @@ func cutBatch(data []byte) (b record.Batch, rest []byte, _ error) {
 }
 
 // addFetched passes the batches of a response to a writer. Aborted records become a gap, and markers stay.
-func (l *copiedLog) addFetched(ctx context.Context, w *restorelog.Writer, p *fetched) error {
-	next := l.position()
-	hasRecords := l.end > l.source().start
+func (l *CopiedLog) addFetched(ctx context.Context, w *restorelog.Writer, p *fetched) error {
+	next := l.Position()
+	hasRecords := l.End > l.Source().Start
 	if len(p.RecordBatches) == 0 {
 		l.emptyFetches = 0
-		if err := l.checkGap(next, hasRecords); err != nil {
+		if err := l.CheckGap(next, hasRecords); err != nil {
 			return err
 		}
 		return w.Fill(ctx, record.Offset(p.LastStableOffset))
 	}
 	aborted := newAborts(p.AbortedTransactions)
-	b, rest, err := cutBatch(p.RecordBatches)
-	for ; b != nil; b, rest, err = cutBatch(rest) {
+	b, rest, err := CutBatch(p.RecordBatches)
+	for ; b != nil; b, rest, err = CutBatch(rest) {
 		isAborted := aborted.covers(b)
 		if b.NextOffset() <= next {
 			continue
 		}
 		if b.BaseOffset() > next || b.Count() <= b.LastDelta() {
-			if err := l.checkGap(next, hasRecords); err != nil {
+			if err := l.CheckGap(next, hasRecords); err != nil {
 				return err
 			}
 		}
@@ -223,26 +223,26 @@ func (l *copiedLog) addFetched(ctx context.Context, w *restorelog.Writer, p *fet
 			}
 			err = w.AddRest(ctx, b)
 		default:
-			l.keys.add(b, l.id, l.topic.local.Partitions)
+			l.keys.add(b, l.ID, l.Topic.Local.Partitions)
 			err = w.Add(ctx, b)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	if err != nil || next == l.position() {
+	if err != nil || next == l.Position() {
 		return err
 	}
 	return w.Fill(ctx, next)
 }
 
-// checkGap stops a compacted log if a missing offset may have been the tombstone of a record that is already copied.
-func (l *copiedLog) checkGap(off record.Offset, hasRecords bool) error {
-	set := &l.topic.source.settings
-	if !hasRecords || !set.IsCompacted() || l.tombstones.acceptGap(off, set.CompactTombstones, time.Now()) {
+// CheckGap stops a compacted log if a missing offset may have been the tombstone of a record that is already copied.
+func (l *CopiedLog) CheckGap(off record.Offset, hasRecords bool) error {
+	set := &l.Topic.Source.Settings
+	if !hasRecords || !set.IsCompacted() || l.Tombstones.acceptGap(off, set.CompactTombstones, time.Now()) {
 		return nil
 	}
-	return errStopped("partition %d may have missed tombstones, because it has lagged for longer than delete.retention.ms", l.id)
+	return ErrStopped("partition %d may have missed tombstones, because it has lagged for longer than delete.retention.ms", l.ID)
 }
 
 type abortedTransaction = kmsg.FetchResponseTopicPartitionAbortedTransaction

@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/restorelog"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror/mirrortest"
 )
 
 var sampleRecord = record.Record{Timestamp: 1, Key: []byte("k"), Value: []byte("v")}
@@ -42,8 +43,8 @@ func damaged(b record.Batch) record.Batch {
 	return b
 }
 
-func writeFetched(t *testing.T, l *copiedLog, p *fetched) error {
-	return l.topic.target.write(t.Context(), l, func(w *restorelog.Writer) error { return l.addFetched(t.Context(), w, p) })
+func writeFetched(t *testing.T, l *CopiedLog, p *fetched) error {
+	return l.Topic.Target.Write(t.Context(), l, func(w *restorelog.Writer) error { return l.addFetched(t.Context(), w, p) })
 }
 
 func TestAddFetchedCopiesEachCommittedRecordOnce(t *testing.T) {
@@ -59,7 +60,7 @@ func TestAddFetchedCopiesEachCommittedRecordOnce(t *testing.T) {
 		return producerBatch(producer, from, to, true)
 	}
 	first := []abortedTransaction{{ProducerID: 1}}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"consecutive batches":              {batches: join(dataBatch(0, 2), dataBatch(2, 3)), want: "data 0-2, data 2-3"},
 		"gap":                              {batches: join(dataBatch(0, 2), dataBatch(3, 4)), want: "data 0-2, gap 2-3, data 3-4"},
 		"batch that is copied":             {end: 2, batches: join(dataBatch(0, 2), dataBatch(2, 4)), want: "data 2-4"},
@@ -93,10 +94,10 @@ func TestAddFetchedCopiesEachCommittedRecordOnce(t *testing.T) {
 		"damaged partly copied batch":   {end: 1, batches: damaged(dataBatch(0, 2)), effect: retries},
 		"old format after a batch":      {batches: join(dataBatch(0, 1), make([]byte, 70)), effect: retries},
 	}, func(t *testing.T, row row) {
-		l, server := newCopy(sourceLog{start: row.start, end: 9}, row.end)
+		l, server := newCopy(SourceLog{Start: row.start, End: 9}, row.end)
 		p := &fetched{RecordBatches: row.batches, AbortedTransactions: row.aborted, LastStableOffset: 8, HighWatermark: 9}
 		expectEffect(t, writeFetched(t, l, p), row.effect)
-		expect(t, "batches", server.batches(), row.want)
+		mirrortest.Expect(t, "batches", server.Batches(), row.want)
 	})
 }
 
@@ -107,7 +108,7 @@ func TestAddFetchedStopsAtGapThatMayHideTombstone(t *testing.T) {
 		batch record.Batch
 		want  effect
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"no gap":                    {0, 2 * time.Hour, dataBatch(2, 4), proceeds},
 		"gap before a batch":        {0, 2 * time.Hour, dataBatch(3, 4), stops},
 		"gap within a batch":        {0, 2 * time.Hour, record.Emptied(2, 3, 0), stops},
@@ -116,9 +117,9 @@ func TestAddFetchedStopsAtGapThatMayHideTombstone(t *testing.T) {
 		"one copied record remains": {1, 2 * time.Hour, dataBatch(3, 4), stops},
 		"no copied record remains":  {2, 2 * time.Hour, dataBatch(3, 4), proceeds},
 	}, func(t *testing.T, row row) {
-		l, _ := newCopy(sourceLog{start: row.start, end: 4}, 2)
+		l, _ := newCopy(SourceLog{Start: row.start, End: 4}, 2)
 		compact(t, l)
-		l.tombstones.synced = time.Now().Add(-row.lag)
+		l.Tombstones.Synced = time.Now().Add(-row.lag)
 		expectEffect(t, writeFetched(t, l, &fetched{RecordBatches: row.batch, LastStableOffset: 4}), row.want)
 	})
 }
@@ -134,7 +135,7 @@ func TestKafkaCopyOnceAdvancesOnlyOverCertainOffsets(t *testing.T) {
 	}
 	const last = emptyFetchesMax - 1
 	empty, filled := fetched{LastStableOffset: 5, HighWatermark: 5}, fetched{RecordBatches: dataBatch(2, 4)}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"records":                           {response: filled, emptyFetches: 3, end: 4},
 		"records of a recreated topic":      {response: filled, isRecreated: true, end: 2, effect: retries},
 		"new leader":                        {response: fetched{ErrorCode: kerr.FencedLeaderEpoch.Code}, end: 2, effect: retries},
@@ -149,9 +150,9 @@ func TestKafkaCopyOnceAdvancesOnlyOverCertainOffsets(t *testing.T) {
 			switch r := response.(type) {
 			case *kmsg.FetchResponse:
 				fetch := asked.(*kmsg.FetchRequest)
-				expect(t, "isolation level", fetch.IsolationLevel, 1)
-				expect(t, "fetch offset", fetch.Topics[0].Partitions[0].FetchOffset, 2)
-				expect(t, "leader epoch", fetch.Topics[0].Partitions[0].CurrentLeaderEpoch, 7)
+				mirrortest.Expect(t, "isolation level", fetch.IsolationLevel, 1)
+				mirrortest.Expect(t, "fetch offset", fetch.Topics[0].Partitions[0].FetchOffset, 2)
+				mirrortest.Expect(t, "leader epoch", fetch.Topics[0].Partitions[0].CurrentLeaderEpoch, 7)
 				r.Topics[0].Partitions[0] = row.response
 			case *kmsg.MetadataResponse:
 				if row.isRecreated {
@@ -160,17 +161,17 @@ func TestKafkaCopyOnceAdvancesOnlyOverCertainOffsets(t *testing.T) {
 			}
 		})
 		k.topics["t"].isTrunkline = row.isTrunkline
-		l, _ := newCopy(sourceLog{end: 5, epoch: 7}, 2)
+		l, _ := newCopy(SourceLog{End: 5, Epoch: 7}, 2)
 		l.emptyFetches = row.emptyFetches
-		l.tombstones.synced = time.Now()
+		l.Tombstones.Synced = time.Now()
 		if row.isCompacted {
 			compact(t, l)
 		}
-		k.copyOnce(t.Context(), l.topic.logs, 1000)
-		expectEffect(t, l.err, row.effect)
-		expect(t, "verified", l.isVerified, row.effect == proceeds)
-		expect(t, "end", l.end, row.end)
-		expect(t, "blocked", l.isBlocked, row.isBlocked)
-		expect(t, "empty fetches", l.emptyFetches, row.wantEmpty)
+		k.copyOnce(t.Context(), l.Topic.Logs, 1000)
+		expectEffect(t, l.Err, row.effect)
+		mirrortest.Expect(t, "verified", l.IsVerified, row.effect == proceeds)
+		mirrortest.Expect(t, "end", l.End, row.end)
+		mirrortest.Expect(t, "blocked", l.isBlocked, row.isBlocked)
+		mirrortest.Expect(t, "empty fetches", l.emptyFetches, row.wantEmpty)
 	})
 }

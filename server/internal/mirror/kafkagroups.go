@@ -102,8 +102,8 @@ func (k *kafkaSource) listGroups(ctx context.Context) (groups map[string]*kafkaG
 // groupCopy has the offsets of one group in the copies.
 type groupCopy struct {
 	group  backup.Group
-	topics []*topic
-	kept   []*topic // in which the group keeps other, local offsets
+	topics []*Topic
+	kept   []*Topic // in which the group keeps other, local offsets
 	err    error
 }
 
@@ -111,7 +111,7 @@ type groupCopy struct {
 func (c *groupCopy) send(ctx context.Context) error {
 	differs := func(g backup.Group) (bool, error) {
 		var kept []string
-		err := c.topics[0].target.step(ctx, mirroring.StepGroups, mirroring.Groups{Groups: []backup.Group{g}}, &kept)
+		err := c.topics[0].Target.Step(ctx, mirroring.StepGroups, mirroring.Groups{Groups: []backup.Group{g}}, &kept)
 		return len(kept) > 0, err
 	}
 	if isKept, err := differs(c.group); !isKept {
@@ -129,38 +129,38 @@ func (c *groupCopy) send(ctx context.Context) error {
 	return nil
 }
 
-func (k *kafkaSource) follow(ctx context.Context, topics []*topic) {
+func (k *kafkaSource) Follow(ctx context.Context, topics []*Topic) {
 	if len(topics) == 0 {
 		return
 	}
 	groups, err := k.listGroups(ctx)
-	byName := make(map[string]*topic)
+	byName := make(map[string]*Topic)
 	for _, t := range topics {
-		byName[t.local.Name] = t
-		t.failGroups(err)
+		byName[t.Local.Name] = t
+		t.FailGroups(err)
 	}
-	topics[0].warnings = append(topics[0].warnings, k.withheldShares...) // their topics are unknown
+	topics[0].Warnings = append(topics[0].Warnings, k.withheldShares...) // their topics are unknown
 	var copies []*groupCopy
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		if c := groups[name].convert(byName, k.topics); len(c.group.State.Positions) > 0 {
 			copies = append(copies, c)
 		}
 	}
-	each(copies, func(c *groupCopy) { c.err = c.send(ctx) })
+	Each(copies, func(c *groupCopy) { c.err = c.send(ctx) })
 	for _, c := range copies {
 		for _, t := range c.kept {
 			t.noteKept(c.group)
 		}
 		for _, t := range c.topics {
-			t.failGroups(c.err)
-			t.groups = append(t.groups, copiedGroup{c.group.Name, group.ToKafka(c.group.Name)})
+			t.FailGroups(c.err)
+			t.Groups = append(t.Groups, CopiedGroup{c.group.Name, group.ToKafka(c.group.Name)})
 		}
 	}
 }
 
 // convert leaves out leader epochs, which the copy does not share. It lowers an offset to the end of the copy, because a
 // consumer would otherwise reset it.
-func (g *kafkaGroup) convert(topics map[string]*topic, sources map[string]*kafkaTopic) *groupCopy {
+func (g *kafkaGroup) convert(topics map[string]*Topic, sources map[string]*kafkaTopic) *groupCopy {
 	c := &groupCopy{group: backup.Group{Name: group.FromKafka(g.Group), Settings: group.DefaultSettings().Text(), Transient: true}}
 	if g.share != nil {
 		c.group.Settings = g.share.settings.Text()
@@ -171,7 +171,7 @@ func (g *kafkaGroup) convert(topics map[string]*topic, sources map[string]*kafka
 			continue
 		}
 		if err := g.check(committed.Topic, sources[committed.Topic]); err != nil {
-			t.warnings = append(t.warnings, fmt.Sprintf("group %s is not copied: %v", g.Group, err))
+			t.Warnings = append(t.Warnings, fmt.Sprintf("group %s is not copied: %v", g.Group, err))
 			continue
 		}
 		if g.hasMembers() {
@@ -183,35 +183,35 @@ func (g *kafkaGroup) convert(topics map[string]*topic, sources map[string]*kafka
 		c.topics = append(c.topics, t)
 		for _, p := range committed.Partitions {
 			if err := kafkaError(p.ErrorCode, "Describe"); errors.Is(err, kerr.UnstableOffsetCommit) {
-				t.pending = fmt.Sprintf("group %s: %v", g.Group, err)
+				t.Pending = fmt.Sprintf("group %s: %v", g.Group, err)
 				continue
 			} else if err != nil {
-				t.failGroups(fmt.Errorf("group %s: %w", g.Group, err))
+				t.FailGroups(fmt.Errorf("group %s: %w", g.Group, err))
 				break
 			}
-			if p.Partition < 0 || int(p.Partition) >= len(t.logs) || !t.logs[p.Partition].isVerified {
+			if p.Partition < 0 || int(p.Partition) >= len(t.Logs) || !t.Logs[p.Partition].IsVerified {
 				continue
 			}
-			l := t.logs[p.Partition]
-			next := g.startOffset(p, l.source())
+			l := t.Logs[p.Partition]
+			next := g.startOffset(p, l.Source())
 			if next < 0 {
 				continue
 			}
-			if next > l.source().end && t.isStill() {
+			if next > l.Source().End && t.isStill() {
 				t.notes = append(t.notes,
-					fmt.Sprintf("group %s has committed offset %d after the end of partition %d, so it continues at that end", g.Group, p.Offset, l.id))
+					fmt.Sprintf("group %s has committed offset %d after the end of partition %d, so it continues at that end", g.Group, p.Offset, l.ID))
 			}
 			c.group.State.Positions = append(c.group.State.Positions,
-				backup.Position{Place: l.place(), Next: min(next, l.end), Metadata: textOf(p.Metadata)})
+				backup.Position{Place: l.Place(), Next: min(next, l.End), Metadata: textOf(p.Metadata)})
 		}
 	}
 	return c
 }
 
-func (k *kafkaSource) omissions(topics []string, _ int64) (notes []string) {
+func (k *kafkaSource) Omissions(topics []string, _ int64) (notes []string) {
 	notes = append(notes, k.withheldShares...)
 	if len(k.unselected) > 0 {
-		notes = append(notes, "the option groups leaves out "+listNames(k.unselected))
+		notes = append(notes, "the option groups leaves out "+ListNames(k.unselected))
 	}
 	if slices.ContainsFunc(topics, func(name string) bool { return k.topics[name].isTrunkline }) && len(k.committing) > 0 {
 		notes = append(notes, "the settings of groups and the state of bridges are not copied")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror/mirrortest"
 )
 
 func TestKafkaFollowCopiesStableOffsetsWithinTheCopy(t *testing.T) {
@@ -21,7 +22,7 @@ func TestKafkaFollowCopiesStableOffsetsWithinTheCopy(t *testing.T) {
 		want                     offsets
 		waits                    bool
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"first offset":                   {want: offsets{0}},
 		"within the copy":                {committed: committed{Offset: 4}, want: offsets{4}},
 		"after the copy":                 {committed: committed{Offset: 6}, want: offsets{5}},
@@ -47,7 +48,7 @@ func TestKafkaFollowCopiesStableOffsetsWithinTheCopy(t *testing.T) {
 					r.Groups = []kmsg.ListGroupsResponseGroup{{Group: name}}
 				}
 			case *kmsg.OffsetFetchResponse:
-				expect(t, "requires stable offsets", asked.(*kmsg.OffsetFetchRequest).RequireStable, true)
+				mirrortest.Expect(t, "requires stable offsets", asked.(*kmsg.OffsetFetchRequest).RequireStable, true)
 				topics := []kmsg.OffsetFetchResponseGroupTopic{{Topic: "t", Partitions: []committed{row.committed}}}
 				r.Groups = []kmsg.OffsetFetchResponseGroup{{Group: name, ErrorCode: row.groupCode, Topics: topics}}
 			}
@@ -56,15 +57,15 @@ func TestKafkaFollowCopiesStableOffsetsWithinTheCopy(t *testing.T) {
 		if row.isUnlisted {
 			k.committing[name] = "consumer"
 		}
-		l, server := newCopy(sourceLog{end: 9}, 5)
-		l.isVerified = !row.isUnverified
-		server.refused = row.refused
-		k.follow(t.Context(), []*topic{l.topic})
-		expect(t, "committed offsets", server.committed(), row.want)
-		expect(t, "promotion waits", l.topic.pending != "", row.waits)
+		l, server := newCopy(SourceLog{End: 9}, 5)
+		l.IsVerified = !row.isUnverified
+		server.Refused = row.refused
+		k.Follow(t.Context(), []*Topic{l.Topic})
+		mirrortest.Expect(t, "committed offsets", server.Committed(), row.want)
+		mirrortest.Expect(t, "promotion waits", l.Topic.Pending != "", row.waits)
 		if row.want != nil {
 			_, isRemembered := k.committing[name]
-			expect(t, "group is remembered", isRemembered, true)
+			mirrortest.Expect(t, "group is remembered", isRemembered, true)
 		}
 	})
 }

@@ -44,8 +44,8 @@ func (s *keySample) add(b record.Batch, id partition.ID, partitions int32) {
 	}
 }
 
-// configure replaces a partitioner that the source or the sampled keys contradict.
-func (s *kafkaTopic) configure(_ context.Context, t *topic, change *mirroring.Topic) error {
+// Configure replaces a partitioner that the source or the sampled keys contradict.
+func (s *kafkaTopic) Configure(_ context.Context, t *Topic, change *mirroring.Topic) error {
 	state := &change.State
 	if s.partitioner != "" {
 		state.Partitioner = s.partitioner
@@ -53,7 +53,7 @@ func (s *kafkaTopic) configure(_ context.Context, t *topic, change *mirroring.To
 	}
 	var fitting []string
 	for i, kind := range partitioners {
-		if !slices.ContainsFunc(t.logs, func(l *copiedLog) bool { return l.keys.excluded[i] }) {
+		if !slices.ContainsFunc(t.Logs, func(l *CopiedLog) bool { return l.keys.excluded[i] }) {
 			fitting = append(fitting, kind)
 		}
 	}

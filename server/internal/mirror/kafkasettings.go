@@ -34,9 +34,9 @@ func (k *kafkaSource) readSettings(ctx context.Context, topics map[string]*kafka
 		return err
 	}
 	for name, t := range topics {
-		if t.err == nil {
+		if t.Err == nil {
 			t.applyKafkaConfigs(usual[name])
-			t.err = t.applyTrunklineConfigs(name, own[name])
+			t.Err = t.applyTrunklineConfigs(name, own[name])
 		}
 	}
 	return nil
@@ -58,13 +58,13 @@ func (k *kafkaSource) describeConfigs(ctx context.Context, topics map[string]*ka
 	configs := make(map[string][]kafkaConfig)
 	for _, found := range response.Resources {
 		if t := topics[found.ResourceName]; t != nil {
-			t.err = cmp.Or(t.err, kafkaError(found.ErrorCode, "DescribeConfigs"))
+			t.Err = cmp.Or(t.Err, kafkaError(found.ErrorCode, "DescribeConfigs"))
 			configs[found.ResourceName] = found.Configs
 		}
 	}
 	for name, t := range topics {
 		if _, ok := configs[name]; !ok {
-			t.err = cmp.Or(t.err, errUnanswered)
+			t.Err = cmp.Or(t.Err, errUnanswered)
 		}
 	}
 	return configs, nil
@@ -87,7 +87,7 @@ var kafkaDefaults = sync.OnceValue(func() map[string]string {
 
 // applyKafkaConfigs applies the topic's own values, and the broker's defaults where they differ from Trunkline's.
 func (s *kafkaTopic) applyKafkaConfigs(configs []kafkaConfig) {
-	s.settings = setting.Defaults()
+	s.Settings = setting.Defaults()
 	policy := "delete"
 	if i := slices.IndexFunc(configs, func(c kafkaConfig) bool { return c.Name == "cleanup.policy" }); i >= 0 {
 		policy = textOf(configs[i].Value)
@@ -104,15 +104,15 @@ func (s *kafkaTopic) applyKafkaConfigs(configs []kafkaConfig) {
 		if c.Value == nil || isLocalConfig(c.Name) || isInherited && (!isKnown || isUnused || change.Value == usual) {
 			continue
 		}
-		if fault := s.settings.ChangeKafka([]setting.KafkaChange{change}, false, nil); fault != nil {
+		if fault := s.Settings.ChangeKafka([]setting.KafkaChange{change}, false, nil); fault != nil {
 			s.notes = append(s.notes, fmt.Sprintf("%s=%.64s is not copied: %s", c.Name, change.Value, fault.Text()))
 		}
 	}
 	if policy == "" { // Kafka then deletes nothing
-		s.settings.RetentionTime = 0
-		s.settings.RetentionBytes = -1
+		s.Settings.RetentionTime = 0
+		s.Settings.RetentionBytes = -1
 	}
-	for _, ignored := range s.settings.Ignored() {
+	for _, ignored := range s.Settings.Ignored() {
 		s.notes = append(s.notes, ignored+" is stored, but does not apply as in Kafka")
 	}
 	slices.Sort(s.notes)
@@ -120,7 +120,7 @@ func (s *kafkaTopic) applyKafkaConfigs(configs []kafkaConfig) {
 
 var errStream = refusal{
 	error: errors.New("it is a JetStream stream, whose deletions and consumers Kafka's protocol does not carry; copy it with a mirror that has nats"),
-	stop:  errStopped("the source topic has become a JetStream stream with limits or deleted messages, which only a mirror with nats copies"),
+	stop:  ErrStopped("the source topic has become a JetStream stream with limits or deleted messages, which only a mirror with nats copies"),
 
 	needsOtherProtocol: true,
 }
@@ -139,7 +139,7 @@ func (s *kafkaTopic) applyTrunklineConfigs(name string, configs []kafkaConfig) e
 		case c.Name == mirroring.ConfigPartitioner:
 			s.partitioner = value
 		case c.Name == mirroring.ConfigSubjects, c.Name == mirroring.ConfigWindow:
-			if fault := s.settings.Set(strings.TrimPrefix(c.Name, mirroring.ConfigPrefix), value); fault != nil {
+			if fault := s.Settings.Set(strings.TrimPrefix(c.Name, mirroring.ConfigPrefix), value); fault != nil {
 				return refusal{error: fault}
 			}
 		}

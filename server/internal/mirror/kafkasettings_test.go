@@ -8,6 +8,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror/mirrortest"
 )
 
 func TestApplyKafkaConfigsKeepsRecordsAsLongAsTheSource(t *testing.T) {
@@ -16,7 +17,7 @@ func TestApplyKafkaConfigsKeepsRecordsAsLongAsTheSource(t *testing.T) {
 		isInherited bool
 		change      func(*setting.Topic)
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"topic's retention":             {"retention.ms", "3600000", false, func(s *setting.Topic) { s.RetentionTime = time.Hour }},
 		"broker's retention":            {"retention.ms", "-1", true, func(s *setting.Topic) { s.RetentionTime = 0 }},
 		"no cleanup policy":             {"cleanup.policy", "", true, func(s *setting.Topic) { s.RetentionTime, s.RetentionBytes = 0, -1 }},
@@ -31,9 +32,9 @@ func TestApplyKafkaConfigsKeepsRecordsAsLongAsTheSource(t *testing.T) {
 		found.applyKafkaConfigs([]kafkaConfig{c})
 		want := setting.Defaults()
 		row.change(&want)
-		got := found.settings.Text()
+		got := found.Settings.Text()
 		delete(got, "kafka") // it repeats the values under Kafka's names
-		expect(t, "settings", got, want.Text())
+		mirrortest.Expect(t, "settings", got, want.Text())
 	})
 }
 

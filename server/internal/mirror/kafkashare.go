@@ -37,7 +37,7 @@ var errNoShareOffsets = errors.New("the source does not reveal start offsets, wh
 // readShareGroups reads the start offsets and the configurations of share groups. With an error, some groups have none.
 func (k *kafkaSource) readShareGroups(ctx context.Context, groups []*kafkaGroup) error {
 	failures := make(chan error, len(groups))
-	each(groups, func(g *kafkaGroup) {
+	Each(groups, func(g *kafkaGroup) {
 		g.share = &kafkaShare{lags: make(map[group.Partition]int64), settings: group.ShareSettings()}
 		err := k.readStartOffsets(ctx, g)
 		if len(g.offsets) > 0 {
@@ -69,7 +69,7 @@ func (k *kafkaSource) readShareGroups(ctx context.Context, groups []*kafkaGroup)
 	}
 	for _, reason := range slices.Sorted(maps.Keys(withheld)) {
 		k.withheldShares = append(k.withheldShares, fmt.Sprintf("the start offsets of the share groups %s are not copied for any topic: %s",
-			listNames(withheld[reason]), reason))
+			ListNames(withheld[reason]), reason))
 	}
 	return <-failures
 }
@@ -189,9 +189,9 @@ func (s *kafkaShare) applyConfigs(configs []kafkaConfig) {
 }
 
 // startOffset returns the offset at which the group continues in a log, or a negative offset if its first member decides.
-func (g *kafkaGroup) startOffset(p kmsg.OffsetFetchResponseGroupTopicPartition, l *sourceLog) record.Offset {
+func (g *kafkaGroup) startOffset(p kmsg.OffsetFetchResponseGroupTopicPartition, l *SourceLog) record.Offset {
 	if p.Offset < 0 && g.share != nil && g.share.settings.Start == group.Earliest { // the group would otherwise be missing
-		return l.start
+		return l.Start
 	}
 	return record.Offset(p.Offset)
 }
@@ -204,11 +204,11 @@ func (s *kafkaShare) finished(committed kmsg.OffsetFetchResponseGroupTopic, t *k
 		if p.Offset < 0 && p.ErrorCode == 0 {
 			continue
 		}
-		if l == nil || l.err != nil || p.ErrorCode != 0 {
+		if l == nil || l.Err != nil || p.ErrorCode != 0 {
 			return -1
 		}
-		end := int64(l.end + l.withheld)
-		retained := end - max(p.Offset, int64(l.start))
+		end := int64(l.End + l.Withheld)
+		retained := end - max(p.Offset, int64(l.Start))
 		if retained <= 0 {
 			continue
 		}
@@ -244,7 +244,7 @@ func (g *kafkaGroup) beginsAtFirst(committed kmsg.OffsetFetchResponseGroupTopic)
 func unstarted(committed kmsg.OffsetFetchResponseGroupTopic, t *kafkaTopic) (sum int64) {
 	for _, p := range committed.Partitions {
 		if l := t.logAt(p.Partition); l != nil && !hasOffset(p) && p.ErrorCode == 0 {
-			sum += int64(l.end - l.start)
+			sum += int64(l.End - l.Start)
 		}
 	}
 	return sum
@@ -267,9 +267,9 @@ func (g *kafkaGroup) shareWarnings(committed kmsg.OffsetFetchResponseGroupTopic,
 }
 
 // reportShare adds the notes and warnings about a share group to a topic.
-func (g *kafkaGroup) reportShare(t *topic, committed kmsg.OffsetFetchResponseGroupTopic, source *kafkaTopic) {
+func (g *kafkaGroup) reportShare(t *Topic, committed kmsg.OffsetFetchResponseGroupTopic, source *kafkaTopic) {
 	for _, warning := range g.shareWarnings(committed, source) {
-		t.warnings = append(t.warnings, "share group "+g.Group+" "+warning)
+		t.Warnings = append(t.Warnings, "share group "+g.Group+" "+warning)
 	}
 	finished := int64(-1)
 	if t.isStill() { // the ends are older than the lags

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror/mirrortest"
 )
 
 type startOffset = kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition
@@ -48,7 +49,7 @@ func TestKafkaFollowCopiesStartOffsetsOrNamesTheShareGroup(t *testing.T) {
 		waits                 bool
 	}
 	denied := kerr.GroupAuthorizationFailed.Code
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"within the copy":       {start: startOffset{StartOffset: 4}, want: offsets{4}},
 		"after the copy":        {start: startOffset{StartOffset: 6}, want: offsets{5}},
 		"name of a queue":       {name: "t:workers", want: offsets{0}},
@@ -96,29 +97,29 @@ func TestKafkaFollowCopiesStartOffsetsOrNamesTheShareGroup(t *testing.T) {
 			vanished := row.start
 			for _, row.start = range []startOffset{{StartOffset: 4}, vanished} {
 				_, err := k.listGroups(t.Context())
-				expect(t, "error", err, nil)
+				mirrortest.Expect(t, "error", err, nil)
 			}
 		}
-		l, server := newCopy(sourceLog{end: 9}, 5)
-		k.follow(t.Context(), []*topic{l.topic})
-		expect(t, "start offsets", server.committed(), row.want)
-		expect(t, "promotion waits", l.topic.pending != "", row.waits)
-		expectText(t, "warnings", l.topic.warnings, row.warning)
-		for _, g := range server.groups.Groups {
-			expect(t, "settings", []string{g.Settings["share"], g.Settings["ack"]}, "[records explicit]")
+		l, server := newCopy(SourceLog{End: 9}, 5)
+		k.Follow(t.Context(), []*Topic{l.Topic})
+		mirrortest.Expect(t, "start offsets", server.Committed(), row.want)
+		mirrortest.Expect(t, "promotion waits", l.Topic.Pending != "", row.waits)
+		expectText(t, "warnings", l.Topic.Warnings, row.warning)
+		for _, g := range server.Groups.Groups {
+			mirrortest.Expect(t, "settings", []string{g.Settings["share"], g.Settings["ack"]}, "[records explicit]")
 		}
 		if row.isOld || row.groupCode == denied {
-			expectText(t, "omissions", k.omissions(nil, 0), row.warning)
+			expectText(t, "omissions", k.Omissions(nil, 0), row.warning)
 			var s Survey
-			expect(t, "survey", k.surveyGroups(t.Context(), k.topics, &s), nil)
-			expect(t, "check fails", s.HasErrors(), true)
+			mirrortest.Expect(t, "survey", k.surveyGroups(t.Context(), k.topics, &s), nil)
+			mirrortest.Expect(t, "check fails", s.HasErrors(), true)
 		}
 	})
 }
 
 func TestApplyConfigsCopiesOrNamesEachOwnConfiguration(t *testing.T) {
 	type row struct{ configs, changed, warning string }
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"own values": {configs: "share.auto.offset.reset=earliest share.record.lock.duration.ms=20000", changed: "ack_wait=20s start=earliest"},
 		"own times":  {configs: "share.session.timeout.ms=50000 share.heartbeat.interval.ms=6000", changed: "heartbeat_interval=6s session_timeout=50s"},
 		"defaults of the broker": {
@@ -139,7 +140,7 @@ func TestApplyConfigsCopiesOrNamesEachOwnConfiguration(t *testing.T) {
 			}
 		}
 		slices.Sort(changed)
-		expect(t, "settings", strings.Join(changed, " "), row.changed)
+		mirrortest.Expect(t, "settings", strings.Join(changed, " "), row.changed)
 		expectText(t, "warnings", s.warnings, row.warning)
 	})
 }
@@ -150,7 +151,7 @@ func TestFinishedCountsTheRecordsThatAreDeliveredAgain(t *testing.T) {
 		hasLag bool
 		want   int64
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"none":                  {startOffset{StartOffset: 5, Lag: 5}, true, 0},
 		"some":                  {startOffset{StartOffset: 5, Lag: 2}, true, 3},
 		"lag of a longer log":   {startOffset{StartOffset: 5, Lag: 8}, true, 0},
@@ -163,8 +164,8 @@ func TestFinishedCountsTheRecordsThatAreDeliveredAgain(t *testing.T) {
 	}, func(t *testing.T, row row) {
 		g := kafkaGroup{share: &kafkaShare{lags: make(map[group.Partition]int64)}}
 		g.setStartOffsets([]kmsg.DescribeShareGroupOffsetsResponseGroupTopic{{Topic: "t", Partitions: []startOffset{row.start}}}, row.hasLag)
-		source := &kafkaTopic{sourceTopic: sourceTopic{logs: []sourceLog{{start: 4, end: 10}}}}
-		expect(t, "finished records", g.share.finished(g.offsets[0], source), row.want)
+		source := &kafkaTopic{SourceTopic: SourceTopic{Logs: []SourceLog{{Start: 4, End: 10}}}}
+		mirrortest.Expect(t, "finished records", g.share.finished(g.offsets[0], source), row.want)
 	})
 }
 
@@ -173,7 +174,7 @@ func TestShareWarningsNamePartitionsWithoutStartOffset(t *testing.T) {
 		starts           [2]int64 // in two logs with the offsets [4, 10)
 		configs, warning string
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"both begun":     {starts: [2]int64{5, 5}},
 		"one begun":      {starts: [2]int64{5, -1}, warning: "gets all their records (6)"},
 		"none, earliest": {starts: [2]int64{-1, -1}, configs: "share.auto.offset.reset=earliest", warning: "gets all their records (12)"},
@@ -183,7 +184,7 @@ func TestShareWarningsNamePartitionsWithoutStartOffset(t *testing.T) {
 		g.share.applyConfigs(groupConfigs(row.configs))
 		starts := []startOffset{{StartOffset: row.starts[0]}, {Partition: 1, StartOffset: row.starts[1]}}
 		g.setStartOffsets([]kmsg.DescribeShareGroupOffsetsResponseGroupTopic{{Topic: "t", Partitions: starts}}, false)
-		source := &kafkaTopic{sourceTopic: sourceTopic{logs: slices.Repeat([]sourceLog{{start: 4, end: 10}}, 2)}}
+		source := &kafkaTopic{SourceTopic: SourceTopic{Logs: slices.Repeat([]SourceLog{{Start: 4, End: 10}}, 2)}}
 		expectText(t, "warnings", g.shareWarnings(g.offsets[0], source), row.warning)
 	})
 }

@@ -16,30 +16,30 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// kafkaTopic is a topic of a kafkaSource. It implements topicRules.
+// kafkaTopic is a topic of a kafkaSource. It implements TopicRules.
 type kafkaTopic struct {
-	sourceTopic
+	SourceTopic
 	kafkaID     [16]byte
 	partitioner string // empty: the source does not store it
 }
 
-func (k *kafkaSource) describe(ctx context.Context) (map[string]*sourceTopic, error) {
+func (k *kafkaSource) Describe(ctx context.Context) (map[string]*SourceTopic, error) {
 	topics, err := k.listTopics(ctx)
 	k.topics = topics
 	if err != nil || len(topics) == 0 {
 		return nil, err
 	}
 	leaders := make(map[int32]bool)
-	described := make(map[string]*sourceTopic)
+	described := make(map[string]*SourceTopic)
 	for name, t := range topics {
-		described[name] = &t.sourceTopic
-		for _, l := range t.logs {
+		described[name] = &t.SourceTopic
+		for _, l := range t.Logs {
 			if l.leader >= 0 {
 				leaders[l.leader] = true
 			}
 		}
 	}
-	each(slices.Collect(maps.Keys(leaders)), func(leader int32) {
+	Each(slices.Collect(maps.Keys(leaders)), func(leader int32) {
 		k.listOffsets(ctx, topics, leader, earliestOffset) // first, so that no start is after its end
 		k.listOffsets(ctx, topics, leader, latestOffset)
 	})
@@ -59,26 +59,26 @@ func (k *kafkaSource) listTopics(ctx context.Context) (map[string]*kafkaTopic, e
 			continue
 		}
 		t := &kafkaTopic{kafkaID: found.TopicID}
-		t.rules = t
-		t.err = kafkaError(found.ErrorCode, "Describe")
+		t.Rules = t
+		t.Err = kafkaError(found.ErrorCode, "Describe")
 		topics[name] = t
-		if t.err != nil {
+		if t.Err != nil {
 			continue
 		}
-		t.id = fmt.Sprintf("%s/%x", textOf(metadata.ClusterID), found.TopicID)
-		t.logs = slices.Repeat([]sourceLog{{leader: -1, err: kerr.LeaderNotAvailable}}, len(found.Partitions))
+		t.ID = fmt.Sprintf("%s/%x", textOf(metadata.ClusterID), found.TopicID)
+		t.Logs = slices.Repeat([]SourceLog{{leader: -1, Err: kerr.LeaderNotAvailable}}, len(found.Partitions))
 		for _, p := range found.Partitions {
 			if l := t.logAt(p.Partition); l != nil && p.Leader >= 0 {
-				*l = sourceLog{leader: p.Leader, epoch: p.LeaderEpoch}
+				*l = SourceLog{leader: p.Leader, Epoch: p.LeaderEpoch}
 			}
 		}
 		if len(found.Partitions) > 0 && len(found.Partitions[0].Replicas) > 1 {
 			t.localKeys = append(t.localKeys, "replication.factor")
 		}
 		if err := address.ValidTopic(name); err != nil {
-			t.err = refusal{error: err}
-		} else if len(t.logs) > partition.CountMax {
-			t.err = refusal{error: fmt.Errorf("it has %d partitions, and Trunkline allows %d", len(t.logs), partition.CountMax)}
+			t.Err = refusal{error: err}
+		} else if len(t.Logs) > partition.CountMax {
+			t.Err = refusal{error: fmt.Errorf("it has %d partitions, and Trunkline allows %d", len(t.Logs), partition.CountMax)}
 		}
 	}
 	return topics, nil
@@ -86,28 +86,28 @@ func (k *kafkaSource) listTopics(ctx context.Context) (map[string]*kafkaTopic, e
 
 var noTopicID [16]byte
 
-// continues accepts the first id of a topic, which an upgrade of the source assigns. verify then compares the records.
-func (s *kafkaTopic) continues(_ context.Context, t *topic) (bool, error) {
-	cluster, hadNoID := strings.CutSuffix(t.local.State.Source, fmt.Sprintf("/%x", noTopicID))
-	for _, l := range t.logs {
-		l.isVerified = false
+// Continues accepts the first id of a topic, which an upgrade of the source assigns. verify then compares the records.
+func (s *kafkaTopic) Continues(_ context.Context, t *Topic) (bool, error) {
+	cluster, hadNoID := strings.CutSuffix(t.Local.State.Source, fmt.Sprintf("/%x", noTopicID))
+	for _, l := range t.Logs {
+		l.IsVerified = false
 	}
-	return hadNoID && strings.HasPrefix(s.id, cluster+"/"), nil
+	return hadNoID && strings.HasPrefix(s.ID, cluster+"/"), nil
 }
 
-// countsLosses is false for the repartition topics of Kafka Streams, which have no retention.
-func (s *kafkaTopic) countsLosses(t *topic) bool {
-	return !strings.HasSuffix(t.local.Name, "-repartition") || s.settings.RetentionTime != 0 || s.settings.RetentionBytes >= 0
+// CountsLosses is false for the repartition topics of Kafka Streams, which have no retention.
+func (s *kafkaTopic) CountsLosses(t *Topic) bool {
+	return !strings.HasSuffix(t.Local.Name, "-repartition") || s.Settings.RetentionTime != 0 || s.Settings.RetentionBytes >= 0
 }
 
 func textOf(text *string) string { return *cmp.Or(text, new("")) }
 
 // logAt returns nil if the topic or the partition does not exist.
-func (s *kafkaTopic) logAt(id int32) *sourceLog {
-	if s == nil || id < 0 || int(id) >= len(s.logs) {
+func (s *kafkaTopic) logAt(id int32) *SourceLog {
+	if s == nil || id < 0 || int(id) >= len(s.Logs) {
 		return nil
 	}
-	return &s.logs[id]
+	return &s.Logs[id]
 }
 
 // The timestamps with which ListOffsets asks for the start and for the high watermark.
@@ -119,14 +119,14 @@ const (
 // listOffsets sets the starts or the ends of the logs that one broker leads.
 func (k *kafkaSource) listOffsets(ctx context.Context, topics map[string]*kafkaTopic, leader int32, which int64) {
 	r := kmsg.NewPtrListOffsetsRequest()
-	open := make(map[*sourceLog]bool)
+	open := make(map[*SourceLog]bool)
 	for name, t := range topics {
 		asked := kmsg.ListOffsetsRequestTopic{Topic: name}
-		for id := range t.logs {
-			if l := &t.logs[id]; l.leader == leader && l.err == nil {
+		for id := range t.Logs {
+			if l := &t.Logs[id]; l.leader == leader && l.Err == nil {
 				open[l] = true
 				asked.Partitions = append(asked.Partitions,
-					kmsg.ListOffsetsRequestTopicPartition{Partition: int32(id), CurrentLeaderEpoch: l.epoch, Timestamp: which})
+					kmsg.ListOffsetsRequestTopicPartition{Partition: int32(id), CurrentLeaderEpoch: l.Epoch, Timestamp: which})
 			}
 		}
 		if len(asked.Partitions) > 0 {
@@ -138,7 +138,7 @@ func (k *kafkaSource) listOffsets(ctx context.Context, topics map[string]*kafkaT
 	}
 	response, err := ask[*kmsg.ListOffsetsResponse](ctx, k.client.Broker(int(leader)), r)
 	for l := range open {
-		l.err = cmp.Or(err, errUnanswered)
+		l.Err = cmp.Or(err, errUnanswered)
 	}
 	if err != nil {
 		return
@@ -149,15 +149,15 @@ func (k *kafkaSource) listOffsets(ctx context.Context, topics map[string]*kafkaT
 			switch {
 			case !open[l]:
 			case p.ErrorCode != 0:
-				l.err = kafkaError(p.ErrorCode, "Describe")
-			case record.Offset(p.Offset) < l.start:
-				l.err = fmt.Errorf("the source reports the impossible offset %d", p.Offset)
+				l.Err = kafkaError(p.ErrorCode, "Describe")
+			case record.Offset(p.Offset) < l.Start:
+				l.Err = fmt.Errorf("the source reports the impossible offset %d", p.Offset)
 			case which == earliestOffset:
-				l.start = record.Offset(p.Offset)
-				l.err = nil
+				l.Start = record.Offset(p.Offset)
+				l.Err = nil
 			default:
-				l.end = record.Offset(p.Offset)
-				l.err = nil
+				l.End = record.Offset(p.Offset)
+				l.Err = nil
 			}
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror/mirrortest"
 )
 
 func TestKafkaDescribeReturnsExtentsOfSelectedTopics(t *testing.T) {
@@ -21,7 +22,7 @@ func TestKafkaDescribeReturnsExtentsOfSelectedTopics(t *testing.T) {
 		ends                     offsets
 	}
 	denied := kerr.TopicAuthorizationFailed.Code
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"records":              {start: 2, end: 5, ends: offsets{5}},
 		"empty log":            {start: 5, end: 5, ends: offsets{5}},
 		"end before the start": {start: 5, end: 4},
@@ -47,16 +48,16 @@ func TestKafkaDescribeReturnsExtentsOfSelectedTopics(t *testing.T) {
 				r.Resources = []kmsg.DescribeConfigsResponseResource{{ResourceName: "t", ErrorCode: row.configsCode}}
 			}
 		})
-		topics, err := k.describe(t.Context())
+		topics, err := k.Describe(t.Context())
 		if err != nil || len(topics) != 1 {
 			t.Fatalf("got %v and %v, want only topic t", topics, err)
 		}
 		found := topics["t"]
-		expect(t, "id", found.id, "c/01"+strings.Repeat("00", 15))
-		expect(t, "ends", found.ends(), row.ends)
-		expect(t, "start", found.logs[0].start, row.start)
-		expect(t, "has the leader's epoch", found.logs[0].epoch == 7, row.leader == 0)
-		expect(t, "has failed", found.err != nil, row.configsCode != 0)
+		mirrortest.Expect(t, "id", found.ID, "c/01"+strings.Repeat("00", 15))
+		mirrortest.Expect(t, "ends", found.ends(), row.ends)
+		mirrortest.Expect(t, "start", found.Logs[0].Start, row.start)
+		mirrortest.Expect(t, "has the leader's epoch", found.Logs[0].Epoch == 7, row.leader == 0)
+		mirrortest.Expect(t, "has failed", found.Err != nil, row.configsCode != 0)
 	})
 }
 
@@ -66,13 +67,13 @@ func TestKafkaCountsLossesExceptInRepartitionTopics(t *testing.T) {
 		set  setting.Topic
 		want bool
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"repartition topic": {"a-repartition", setting.Topic{RetentionBytes: -1}, false},
 		"another name":      {"a", setting.Topic{RetentionBytes: -1}, true},
 		"time limit":        {"a-repartition", setting.Topic{RetentionBytes: -1, RetentionTime: time.Hour}, true},
 		"size limit":        {"a-repartition", setting.Topic{}, true},
 	}, func(t *testing.T, row row) {
-		found := kafkaTopic{sourceTopic: sourceTopic{settings: row.set}}
-		expect(t, "counts losses", found.countsLosses(&topic{local: mirroring.Copy{Name: row.name}}), row.want)
+		found := kafkaTopic{SourceTopic: SourceTopic{Settings: row.set}}
+		mirrortest.Expect(t, "counts losses", found.CountsLosses(&Topic{Local: mirroring.Copy{Name: row.name}}), row.want)
 	})
 }

@@ -13,40 +13,40 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
-// verify compares leader epochs, and also the last record, because a source that returns from a snapshot repeats epochs.
-func (k *kafkaSource) verify(ctx context.Context, l *copiedLog, tail mirroring.Tail) error {
+// Verify compares leader epochs, and also the last record, because a source that returns from a snapshot repeats epochs.
+func (k *kafkaSource) Verify(ctx context.Context, l *CopiedLog, tail mirroring.Tail) error {
 	if err := k.verifyEpoch(ctx, l); err != nil {
 		return err
 	}
-	found := l.source()
-	if found.end < l.end { // a new leader's high watermark can lag behind its log
-		_, err := k.fetchBatch(ctx, l, l.end)
+	found := l.Source()
+	if found.End < l.End { // a new leader's high watermark can lag behind its log
+		_, err := k.fetchBatch(ctx, l, l.End)
 		if errors.Is(err, kerr.OffsetOutOfRange) {
-			return l.errDiverged("the source ends at offset %d, and the copy at %d", found.end, l.end)
+			return l.ErrDiverged("the source ends at offset %d, and the copy at %d", found.End, l.End)
 		}
-		return cmp.Or(err, fmt.Errorf("the source's high watermark %d is below the end of the copy, %d", found.end, l.end))
+		return cmp.Or(err, fmt.Errorf("the source's high watermark %d is below the end of the copy, %d", found.End, l.End))
 	}
-	if tail.Last < found.start {
+	if tail.Last < found.Start {
 		return nil
 	}
 	b, err := k.fetchBatch(ctx, l, tail.Last)
 	if err != nil || b == nil {
 		return err
 	}
-	sum, hasRecord, err := sumAt(b, tail.Last)
+	sum, hasRecord, err := SumAt(b, tail.Last)
 	if hasRecord && sum != tail.Sum {
-		return l.errDiverged("the source has another record at offset %d", tail.Last)
+		return l.ErrDiverged("the source has another record at offset %d", tail.Last)
 	}
 	return err
 }
 
 // fetchBatch returns the first batch from an offset on, or nil.
-func (k *kafkaSource) fetchBatch(ctx context.Context, l *copiedLog, off record.Offset) (record.Batch, error) {
-	all, err := k.fetch(ctx, fetchPlan{logs: []*copiedLog{l}, offset: func(*copiedLog) record.Offset { return off }, bytes: 1})
+func (k *kafkaSource) fetchBatch(ctx context.Context, l *CopiedLog, off record.Offset) (record.Batch, error) {
+	all, err := k.fetch(ctx, fetchPlan{logs: []*CopiedLog{l}, offset: func(*CopiedLog) record.Offset { return off }, bytes: 1})
 	if err != nil || all[l] == nil {
 		return nil, cmp.Or(err, errUnanswered)
 	}
-	b, _, err := cutBatch(all[l].RecordBatches)
+	b, _, err := CutBatch(all[l].RecordBatches)
 	if b != nil {
 		err = b.Check()
 	}
@@ -54,23 +54,23 @@ func (k *kafkaSource) fetchBatch(ctx context.Context, l *copiedLog, off record.O
 }
 
 // verifyEpoch asks a new leader where the epoch ended in which the copy was last verified.
-func (k *kafkaSource) verifyEpoch(ctx context.Context, l *copiedLog) error {
-	epochs := l.topic.local.State.Epochs
-	found := l.source()
-	if int(l.id) >= len(epochs) || epochs[l.id] < 0 || epochs[l.id] == found.epoch {
+func (k *kafkaSource) verifyEpoch(ctx context.Context, l *CopiedLog) error {
+	epochs := l.Topic.Local.State.Epochs
+	found := l.Source()
+	if int(l.ID) >= len(epochs) || epochs[l.ID] < 0 || epochs[l.ID] == found.Epoch {
 		return nil
 	}
-	asked := kmsg.OffsetForLeaderEpochRequestTopicPartition{Partition: int32(l.id), CurrentLeaderEpoch: found.epoch, LeaderEpoch: epochs[l.id]}
+	asked := kmsg.OffsetForLeaderEpochRequestTopicPartition{Partition: int32(l.ID), CurrentLeaderEpoch: found.Epoch, LeaderEpoch: epochs[l.ID]}
 	r := kmsg.NewPtrOffsetForLeaderEpochRequest()
 	r.ReplicaID = -1
-	r.Topics = []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: l.topic.local.Name, Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{asked}}}
+	r.Topics = []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: l.Topic.Local.Name, Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{asked}}}
 	response, err := ask[*kmsg.OffsetForLeaderEpochResponse](ctx, k.client.Broker(int(found.leader)), r)
 	if err != nil || len(response.Topics) != 1 || len(response.Topics[0].Partitions) != 1 {
 		return cmp.Or(err, errUnanswered)
 	}
 	p := response.Topics[0].Partitions[0]
-	if p.ErrorCode == 0 && p.EndOffset >= 0 && record.Offset(p.EndOffset) < l.end {
-		return l.errDiverged("the source was truncated to offset %d, and the copy ends at %d", p.EndOffset, l.end)
+	if p.ErrorCode == 0 && p.EndOffset >= 0 && record.Offset(p.EndOffset) < l.End {
+		return l.ErrDiverged("the source was truncated to offset %d, and the copy ends at %d", p.EndOffset, l.End)
 	}
 	return kafkaError(p.ErrorCode, "Describe")
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/restorelog"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/protocol/record/codec"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
@@ -20,135 +21,154 @@ const (
 	retryShare = 4
 )
 
-// copiedLog is one partition of a copy. Only one goroutine at a time uses it.
-type copiedLog struct {
-	topic *topic
-	id    partition.ID
+// CopiedLog is one partition of a copy. Only one goroutine at a time uses it.
+type CopiedLog struct {
+	Topic *Topic
+	ID    partition.ID
 
-	end        record.Offset // of the copy; valid once located is set
+	End        record.Offset // of the copy; valid once located is set
 	located    time.Time     // when the server last returned the end
 	ownStart   record.Offset // the start of the copy at that time
 	isTailDue  bool          // the start may have moved since
-	trimmed    record.Offset // the copy has no records below it
-	isVerified bool          // the source continues the copy in the leader epoch
+	Trimmed    record.Offset // the copy has no records below it
+	IsVerified bool          // the source continues the copy in the leader epoch
 	epoch      int32
-	err        error // the last failure, until the log makes progress or is complete
+	Err        error // the last failure, until the log makes progress or is complete
 	retryAt    time.Time
 
 	isBlocked  bool // by an open transaction
-	tombstones tombstones
+	Tombstones Tombstones
 
 	// Only the source uses these fields. They last as long as the copy.
 	pace         pace
 	emptyFetches int // in a row, below the stable offset
 	keys         keySample
-	released     record.Offset // see sourceTopic.holdsStart
-	progress     logProgress
+	Released     record.Offset // see SourceTopic.HoldsStart
 }
 
-func (l *copiedLog) source() *sourceLog { return &l.topic.source.logs[l.id] }
+// Source returns the source's log, as the present check has found it.
+func (l *CopiedLog) Source() *SourceLog { return &l.Topic.Source.Logs[l.ID] }
 
-func (l *copiedLog) place() backup.Place {
-	return backup.Place{Topic: l.topic.local.Name, TopicID: l.topic.local.ID, Partition: l.id}
+// Place identifies the log in a request to the server.
+func (l *CopiedLog) Place() backup.Place {
+	return backup.Place{Topic: l.Topic.Local.Name, TopicID: l.Topic.Local.ID, Partition: l.ID}
 }
 
-// position returns the next offset to read from the source.
-func (l *copiedLog) position() record.Offset { return max(l.end, l.source().start) }
+// Position returns the next offset to read from the source.
+func (l *CopiedLog) Position() record.Offset { return max(l.End, l.Source().Start) }
 
 // start returns the offset up to which the copy is trimmed.
-func (l *copiedLog) start() record.Offset {
-	if l.source().hasLostStart && l.end > 0 {
-		return min(l.source().start, l.trimmed)
+func (l *CopiedLog) start() record.Offset {
+	if l.Source().HasLostStart && l.End > 0 {
+		return min(l.Source().Start, l.Trimmed)
 	}
-	if l.topic.source.holdsStart && l.end > 0 {
-		return min(l.source().start, l.released)
+	if l.Topic.Source.HoldsStart && l.End > 0 {
+		return min(l.Source().Start, l.Released)
 	}
-	return l.source().start
+	return l.Source().Start
 }
 
-// fail excludes the log until the next check has opened it again. It does nothing for nil.
-func (l *copiedLog) fail(err error) {
+// Fail excludes the log until the next check has opened it again. It does nothing for nil.
+func (l *CopiedLog) Fail(err error) {
 	if err != nil {
-		l.err = err
-		l.isVerified = false
+		l.Err = err
+		l.IsVerified = false
 	}
 }
 
-func (l *copiedLog) errDiverged(format string, args ...any) error {
-	return errStopped("partition %d has diverged: %s", l.id, fmt.Sprintf(format, args...))
+// ErrDiverged returns the StopError for a log that its source does not continue.
+func (l *CopiedLog) ErrDiverged(format string, args ...any) error {
+	return ErrStopped("partition %d has diverged: %s", l.ID, fmt.Sprintf(format, args...))
 }
 
 // open finds the end of the copy, and compares the copy with the source after any failure or change of leader.
-func (l *copiedLog) open(ctx context.Context, from source) {
+func (l *CopiedLog) open(ctx context.Context, from Source) {
 	begin := time.Now()
-	if _, isStopped := errors.AsType[stopError](l.err); isStopped || begin.Before(l.retryAt) {
+	if _, isStopped := errors.AsType[StopError](l.Err); isStopped || begin.Before(l.retryAt) {
 		return
 	}
-	found := l.source()
-	if found.err != nil {
-		l.fail(found.err)
+	found := l.Source()
+	if found.Err != nil {
+		l.Fail(found.Err)
 		if l.located.IsZero() { // the report shows the copy's end, also while the source is offline
 			_, err := l.readTail(ctx)
-			l.fail(err)
+			l.Fail(err)
 		}
 		return
 	}
-	if found.epoch != l.epoch || found.end < l.end {
-		l.isVerified = false
+	if found.Epoch != l.epoch || found.End < l.End {
+		l.IsVerified = false
 	}
-	if !l.isVerified || l.isTailDue || begin.Sub(l.located) > tailPause {
+	if !l.IsVerified || l.isTailDue || begin.Sub(l.located) > tailPause {
 		if err := l.locate(ctx, from); err != nil {
-			l.fail(err)
+			l.Fail(err)
 			l.retryAt = time.Now().Add(min(retryShare*time.Since(begin), tailPause))
 			return
 		}
 	}
-	if l.end == found.end {
-		l.err = nil
+	if l.End == found.End {
+		l.Err = nil
 	}
-	l.tombstones.advance(l.end, found, l.topic.checked)
+	l.Tombstones.advance(l.End, found, l.Topic.Checked)
 }
 
-func (l *copiedLog) readTail(ctx context.Context) (tail mirroring.Tail, _ error) {
-	if err := l.topic.target.step(ctx, mirroring.StepTail, l.place(), &tail); err != nil {
+func (l *CopiedLog) readTail(ctx context.Context) (tail mirroring.Tail, _ error) {
+	if err := l.Topic.Target.Step(ctx, mirroring.StepTail, l.Place(), &tail); err != nil {
 		return tail, err
 	}
-	l.end = tail.End
+	l.End = tail.End
 	l.ownStart = tail.Start
 	l.isTailDue = false
 	l.located = time.Now()
 	return tail, nil
 }
 
-func (l *copiedLog) locate(ctx context.Context, from source) error {
+func (l *CopiedLog) locate(ctx context.Context, from Source) error {
 	tail, err := l.readTail(ctx)
 	if err != nil {
 		return err
 	}
-	if !l.isVerified && l.end > 0 {
-		if err := from.verify(ctx, l, tail); err != nil {
+	if !l.IsVerified && l.End > 0 {
+		if err := from.Verify(ctx, l, tail); err != nil {
 			return err
 		}
 	}
-	l.isVerified = true
-	l.epoch = l.source().epoch
+	l.IsVerified = true
+	l.epoch = l.Source().Epoch
 	return nil
 }
 
 // followStart deletes the records below the start of the source's log. The gap before a log with records is filled
 // together with its first batch, which may begin below the start.
-func (l *copiedLog) followStart(ctx context.Context) error {
-	found := l.source()
-	if found.start == found.end && l.end < found.end {
-		return l.topic.target.write(ctx, l, func(w *restorelog.Writer) error { return w.Fill(ctx, found.end) })
+func (l *CopiedLog) followStart(ctx context.Context) error {
+	found := l.Source()
+	if found.Start == found.End && l.End < found.End {
+		return l.Topic.Target.Write(ctx, l, func(w *restorelog.Writer) error { return w.Fill(ctx, found.End) })
 	}
-	start := min(l.start(), l.end)
-	if start <= l.trimmed {
+	start := min(l.start(), l.End)
+	if start <= l.Trimmed {
 		return nil
 	}
-	err := l.topic.target.step(ctx, mirroring.StepRemove, mirroring.Removal{Place: l.place(), Start: start}, nil)
+	err := l.Topic.Target.Step(ctx, mirroring.StepRemove, mirroring.Removal{Place: l.Place(), Start: start}, nil)
 	if err == nil {
-		l.trimmed = start
+		l.Trimmed = start
 	}
 	return err
+}
+
+// SumAt returns mirroring.Sum of the record at an offset, if the batch has it.
+func SumAt(b record.Batch, at record.Offset) (sum uint32, found bool, _ error) {
+	if err := b.Check(); err != nil {
+		return 0, false, err
+	}
+	var reader codec.Reader
+	reader.Reset(b, record.BatchBytesMax)
+	defer reader.Close()
+	var r record.Record
+	for off, ok := reader.Next(&r); ok; off, ok = reader.Next(&r) {
+		if off == at {
+			return mirroring.Sum(&r), true, nil
+		}
+	}
+	return 0, false, reader.Err()
 }

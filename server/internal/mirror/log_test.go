@@ -5,80 +5,81 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror/mirrortest"
 )
 
 func TestOpenComparesCopyWithSourceAfterEveryDoubt(t *testing.T) {
 	type row struct {
-		change func(*copiedLog, *fakeServer)
+		change func(*CopiedLog, *mirrortest.Server)
 		want   effect // a comparison results in a stop
 	}
-	runRows(t, map[string]row{
-		"no change":              {func(*copiedLog, *fakeServer) {}, proceeds},
-		"new epoch":              {func(l *copiedLog, _ *fakeServer) { l.source().epoch++ }, stops},
-		"shorter source":         {func(l *copiedLog, _ *fakeServer) { l.source().end-- }, stops},
-		"earlier failure":        {func(l *copiedLog, _ *fakeServer) { l.fail(errInjected) }, stops},
-		"empty copy":             {func(l *copiedLog, s *fakeServer) { l.isVerified, s.tail.End = false, 0 }, proceeds},
-		"one record":             {func(l *copiedLog, s *fakeServer) { l.isVerified, s.tail.End = false, 1 }, stops},
-		"unknown source offsets": {func(l *copiedLog, _ *fakeServer) { l.source().err = errInjected }, retries},
-		"unknown end":            {func(l *copiedLog, s *fakeServer) { l.isVerified, s.refused = false, mirroring.StepTail }, retries},
-		"earlier stop": {func(l *copiedLog, s *fakeServer) {
-			l.fail(errRecreated)
-			s.refused = mirroring.StepTail
+	mirrortest.RunRows(t, map[string]row{
+		"no change":              {func(*CopiedLog, *mirrortest.Server) {}, proceeds},
+		"new epoch":              {func(l *CopiedLog, _ *mirrortest.Server) { l.Source().Epoch++ }, stops},
+		"shorter source":         {func(l *CopiedLog, _ *mirrortest.Server) { l.Source().End-- }, stops},
+		"earlier failure":        {func(l *CopiedLog, _ *mirrortest.Server) { l.Fail(mirrortest.ErrInjected) }, stops},
+		"empty copy":             {func(l *CopiedLog, s *mirrortest.Server) { l.IsVerified, s.Tail.End = false, 0 }, proceeds},
+		"one record":             {func(l *CopiedLog, s *mirrortest.Server) { l.IsVerified, s.Tail.End = false, 1 }, stops},
+		"unknown source offsets": {func(l *CopiedLog, _ *mirrortest.Server) { l.Source().Err = mirrortest.ErrInjected }, retries},
+		"unknown end":            {func(l *CopiedLog, s *mirrortest.Server) { l.IsVerified, s.Refused = false, mirroring.StepTail }, retries},
+		"earlier stop": {func(l *CopiedLog, s *mirrortest.Server) {
+			l.Fail(errRecreated)
+			s.Refused = mirroring.StepTail
 		}, stops},
 	}, func(t *testing.T, row row) {
-		l, server := newCopy(sourceLog{end: 5}, 5)
+		l, server := newCopy(SourceLog{End: 5}, 5)
 		row.change(l, server)
 		l.open(t.Context(), &fakeSource{err: errRecreated})
-		expectEffect(t, l.err, row.want)
-		expect(t, "verified", l.isVerified, row.want == proceeds)
+		expectEffect(t, l.Err, row.want)
+		mirrortest.Expect(t, "verified", l.IsVerified, row.want == proceeds)
 	})
 }
 
 func TestOpenContinuesAtTheEndThatTheServerReports(t *testing.T) {
-	runRows(t, map[string]func(*copiedLog){
-		"new epoch": func(l *copiedLog) { l.source().epoch = 3 },
-		"idle copy": func(l *copiedLog) { l.located = l.located.Add(-2 * tailPause) },
-	}, func(t *testing.T, change func(*copiedLog)) {
-		l, server := newCopy(sourceLog{end: 9}, 5)
-		server.tail.End = 3
+	mirrortest.RunRows(t, map[string]func(*CopiedLog){
+		"new epoch": func(l *CopiedLog) { l.Source().Epoch = 3 },
+		"idle copy": func(l *CopiedLog) { l.located = l.located.Add(-2 * tailPause) },
+	}, func(t *testing.T, change func(*CopiedLog)) {
+		l, server := newCopy(SourceLog{End: 9}, 5)
+		server.Tail.End = 3
 		change(l)
 		l.open(t.Context(), new(fakeSource))
-		expect(t, "position", l.position(), 3)
-		expect(t, "epoch", l.epoch, l.source().epoch)
-		expect(t, "next checkpoint", l.tombstones.goal.end, 9)
+		mirrortest.Expect(t, "position", l.Position(), 3)
+		mirrortest.Expect(t, "epoch", l.epoch, l.Source().Epoch)
+		mirrortest.Expect(t, "next checkpoint", l.Tombstones.goal.end, 9)
 	})
 }
 
 func TestNewProcessKnowsTheEndOfACopyWhoseSourceIsOffline(t *testing.T) {
-	known, server := newCopy(sourceLog{err: errInjected}, 5)
-	server.tail.End = 5
-	l := &copiedLog{topic: known.topic}
+	known, server := newCopy(SourceLog{Err: mirrortest.ErrInjected}, 5)
+	server.Tail.End = 5
+	l := &CopiedLog{Topic: known.Topic}
 	l.open(t.Context(), new(fakeSource))
-	expect(t, "end", l.end, 5)
-	expect(t, "verified", l.isVerified, false)
-	expectEffect(t, l.err, retries)
+	mirrortest.Expect(t, "end", l.End, 5)
+	mirrortest.Expect(t, "verified", l.IsVerified, false)
+	expectEffect(t, l.Err, retries)
 }
 
 func TestFollowStartDeletesOnlyWhatTheSourceHasDeleted(t *testing.T) {
 	type row struct {
-		found               sourceLog
+		found               SourceLog
 		refused             string
 		start, trimmed, end record.Offset
 	}
-	runRows(t, map[string]row{
-		"nothing deleted":             {sourceLog{end: 9}, "", 0, 0, 5},
-		"one record":                  {sourceLog{start: 1, end: 9}, "", 1, 1, 5},
-		"more than the copy":          {sourceLog{start: 7, end: 9}, "", 5, 5, 5},
-		"all copied records":          {sourceLog{start: 5, end: 5}, "", 5, 5, 5},
-		"empty source after the copy": {sourceLog{start: 9, end: 9}, "", 9, 0, 9},
-		"removal fails":               {sourceLog{start: 3, end: 9}, mirroring.StepRemove, 0, 0, 5},
-		"write fails":                 {sourceLog{start: 9, end: 9}, "WRITE", 0, 0, 5},
+	mirrortest.RunRows(t, map[string]row{
+		"nothing deleted":             {SourceLog{End: 9}, "", 0, 0, 5},
+		"one record":                  {SourceLog{Start: 1, End: 9}, "", 1, 1, 5},
+		"more than the copy":          {SourceLog{Start: 7, End: 9}, "", 5, 5, 5},
+		"all copied records":          {SourceLog{Start: 5, End: 5}, "", 5, 5, 5},
+		"empty source after the copy": {SourceLog{Start: 9, End: 9}, "", 9, 0, 9},
+		"removal fails":               {SourceLog{Start: 3, End: 9}, mirroring.StepRemove, 0, 0, 5},
+		"write fails":                 {SourceLog{Start: 9, End: 9}, "WRITE", 0, 0, 5},
 	}, func(t *testing.T, row row) {
 		l, server := newCopy(row.found, 5)
-		server.refused = row.refused
-		expect(t, "has failed", l.followStart(t.Context()) != nil, row.refused != "")
-		expect(t, "start at the server", server.start, row.start)
-		expect(t, "trimmed", l.trimmed, row.trimmed)
-		expect(t, "end", l.end, row.end)
+		server.Refused = row.refused
+		mirrortest.Expect(t, "has failed", l.followStart(t.Context()) != nil, row.refused != "")
+		mirrortest.Expect(t, "start at the server", server.Start, row.start)
+		mirrortest.Expect(t, "trimmed", l.Trimmed, row.trimmed)
+		mirrortest.Expect(t, "end", l.End, row.end)
 	})
 }

@@ -1,4 +1,4 @@
-// Package mirror copies the topics of Kafka, the streams of JetStream or a Trunkline cluster, with their offsets. It runs
+// Package mirror copies the topics of Kafka or the streams of JetStream, with their offsets. It runs
 // as a bridge, in a process of its own, and writes to its server with the steps of RESTORE in package mirroring.
 //
 // # Rounds
@@ -10,8 +10,9 @@
 //
 // # Sources
 //
-// The files whose names begin with kafka, jetstream or trunkline implement the interfaces in source.go, and keep their own
+// The files whose names begin with kafka or jetstream implement the interfaces in source.go, and keep their own
 // description of each topic. A further kind of source needs such an implementation, and a case in openSource.
+// Package standby copies a whole Trunkline cluster. It has its own rounds, which use the steps of a Runner.
 package mirror
 
 import (
@@ -31,12 +32,14 @@ import (
 )
 
 const (
-	// sourceTimeout is the deadline of a request to the source.
-	sourceTimeout = 10 * time.Second
-	// Copying lasts copyShare times as long as the last check, within these bounds.
-	copyTimeMin = time.Second
-	copyTimeMax = 10 * time.Second
-	copyShare   = 4
+	// SourceTimeout is the deadline of a request to the source.
+	SourceTimeout = 10 * time.Second
+	// CopyShare is the factor by which copying lasts longer than the last check.
+	CopyShare = 4
+	// CopyTimeMin is the shortest time of copying between two checks.
+	CopyTimeMin = time.Second
+	// CopyTimeMax is the longest time of copying between two checks.
+	CopyTimeMax = 10 * time.Second
 )
 
 // Config is what the server passes to the process of a mirror.
@@ -45,85 +48,91 @@ type Config struct {
 	Server string `json:"server"`
 }
 
-// Start starts a mirror, which connects in the background. The caller must close it.
+// Start starts a mirror of Kafka or JetStream, which connects in the background. The caller must close it.
 func Start(c Config, dialer nats.Dialer, log *slog.Logger) (bridge.Bridge, error) {
+	return StartTask(c, dialer, log, func(ctx context.Context, session nats.Session) error {
+		ctx, fail := context.WithCancelCause(ctx)
+		defer fail(nil)
+		from, err := openSource(ctx, &c.Mirror, dialer, fail)
+		if err != nil {
+			return err
+		}
+		defer from.Close()
+		r := NewRunner(&c.Mirror, from, session, log)
+		defer r.Target.Close()
+		for err == nil {
+			err = r.round(ctx)
+		}
+		return cmp.Or(context.Cause(ctx), err)
+	})
+}
+
+// StartTask calls run whenever this process has got the mirror's lock, and again after run has failed.
+func StartTask(c Config, dialer nats.Dialer, log *slog.Logger, run func(context.Context, nats.Session) error) (bridge.Bridge, error) {
 	if err := c.Check(); err != nil {
 		return nil, err
 	}
 	options := nats.Options{Config: c.Connection(), Dialer: dialer, Logger: log}
 	options.Config.Server = c.Server
-	return nats.StartTask(options, c.Describe().Flows[0], func(ctx context.Context, session nats.Session) error {
-		ctx, fail := context.WithCancelCause(ctx)
-		defer fail(nil)
-		from, err := openSource(ctx, &c.Mirror, dialer, session.Dial, fail)
-		if err != nil {
-			return err
-		}
-		defer from.close()
-		r := &runner{config: &c.Mirror, log: log, source: from, target: newTarget(session, c.BytesPerSecond())}
-		defer r.target.close()
-		for err == nil {
-			if own, ok := from.(roundSource); ok {
-				err = own.round(ctx, r)
-			} else {
-				err = r.round(ctx)
-			}
-		}
-		return cmp.Or(context.Cause(ctx), err)
-	}), nil
+	return nats.StartTask(options, c.Describe().Flows[0], run), nil
 }
 
-// runner is a mirror while its process holds the lock.
-type runner struct {
+// Runner is a mirror while its process holds the lock.
+type Runner struct {
 	config *bridge.Mirror
 	log    *slog.Logger
-	source source
-	target *target
-	topics []*topic // ordered by name
+	source Source
+	Target *Target
+	Topics []*Topic // ordered by name
 	speed  speed
 }
 
-func (r *runner) round(ctx context.Context) error {
+// NewRunner returns the runner for a source. The caller must close its target.
+func NewRunner(c *bridge.Mirror, from Source, session nats.Session, log *slog.Logger) *Runner {
+	return &Runner{config: c, log: log, source: from, Target: NewTarget(session, c.BytesPerSecond())}
+}
+
+func (r *Runner) round(ctx context.Context) error {
 	begin := time.Now()
-	if err := r.listTopics(ctx, begin); err != nil {
+	if err := r.ListTopics(ctx, begin); err != nil {
 		return err
 	}
-	r.check(ctx)
-	if _, err := r.send(ctx, r.report(), begin); err != nil {
+	r.Check(ctx)
+	if _, err := r.Send(ctx, r.Report(), begin); err != nil {
 		return err
 	}
-	until := time.Now().Add(min(max(copyShare*time.Since(begin), copyTimeMin), copyTimeMax))
-	r.source.copy(ctx, r.readyLogs(), until)
+	until := time.Now().Add(min(max(CopyShare*time.Since(begin), CopyTimeMin), CopyTimeMax))
+	r.source.Copy(ctx, r.ReadyLogs(), until)
 	return backoff.Sleep(ctx, time.Until(until))
 }
 
-// check gives the copies everything of their sources but new records. It follows listTopics.
-func (r *runner) check(ctx context.Context) {
-	each(r.topics, func(t *topic) { t.recognize(ctx) })
-	each(r.topics, func(t *topic) { t.prepare(ctx, r.config.Name) })
-	each(logsOf(r.activeTopics()), func(l *copiedLog) { l.open(ctx, r.source) })
-	each(r.activeTopics(), func(t *topic) { t.update(ctx) })
-	each(r.readyLogs(), func(l *copiedLog) { l.fail(l.followStart(ctx)) })
-	r.source.follow(ctx, r.activeTopics())
+// Check gives the copies everything of their sources but new records. It follows ListTopics.
+func (r *Runner) Check(ctx context.Context) {
+	Each(r.Topics, func(t *Topic) { t.recognize(ctx) })
+	Each(r.Topics, func(t *Topic) { t.prepare(ctx, r.config.Name) })
+	Each(LogsOf(r.activeTopics()), func(l *CopiedLog) { l.open(ctx, r.source) })
+	Each(r.activeTopics(), func(t *Topic) { t.update(ctx) })
+	Each(r.ReadyLogs(), func(l *CopiedLog) { l.Fail(l.followStart(ctx)) })
+	r.source.Follow(ctx, r.activeTopics())
 }
 
-// send sends the report of a check, and returns whether a promotion waits for a confirmed check.
-func (r *runner) send(ctx context.Context, report mirroring.Report, begin time.Time) (isAwaited bool, _ error) {
+// Send sends the report of a check, and returns whether a promotion waits for a confirmed check.
+func (r *Runner) Send(ctx context.Context, report mirroring.Report, begin time.Time) (isAwaited bool, _ error) {
 	report.CheckedSeconds = time.Since(begin).Seconds()
-	if err := r.target.step(ctx, mirroring.StepReport, report, &isAwaited); err != nil {
+	if err := r.Target.Step(ctx, mirroring.StepReport, report, &isAwaited); err != nil {
 		return false, err
 	}
-	r.target.session.Running()
+	r.Target.session.Running()
 	return isAwaited, nil
 }
 
-// listTopics pairs the source's topics with their copies. The source is described after begin.
-func (r *runner) listTopics(ctx context.Context, begin time.Time) error {
+// ListTopics pairs the source's topics with their copies. The source is described after begin.
+func (r *Runner) ListTopics(ctx context.Context, begin time.Time) error {
 	var copies []mirroring.Copy
-	if err := r.target.step(ctx, mirroring.StepList, r.config.Name, &copies); err != nil {
+	if err := r.Target.Step(ctx, mirroring.StepList, r.config.Name, &copies); err != nil {
 		return err
 	}
-	described, err := r.source.describe(ctx)
+	described, err := r.source.Describe(ctx)
 	if err != nil {
 		return err
 	}
@@ -134,39 +143,41 @@ func (r *runner) listTopics(ctx context.Context, begin time.Time) error {
 	for _, c := range copies {
 		local[c.Name] = c
 	}
-	known := make(map[string]*topic)
-	for _, t := range r.topics {
-		known[t.local.Name] = t
+	known := make(map[string]*Topic)
+	for _, t := range r.Topics {
+		known[t.Local.Name] = t
 	}
-	r.topics = nil
+	r.Topics = nil
 	for _, name := range slices.Sorted(maps.Keys(local)) {
 		t := known[name]
-		if t == nil || t.local.ID != local[name].ID {
-			t = &topic{target: r.target, isSelected: r.config.Topics.Selects(name)}
+		if t == nil || t.Local.ID != local[name].ID {
+			t = &Topic{Target: r.Target, IsSelected: r.config.Topics.Selects(name)}
 		}
-		t.beginCheck(local[name], described[name], begin)
-		r.topics = append(r.topics, t)
+		t.BeginCheck(local[name], described[name], begin)
+		r.Topics = append(r.Topics, t)
 	}
 	return nil
 }
 
-func (r *runner) activeTopics() []*topic {
-	return slices.DeleteFunc(slices.Clone(r.topics), func(t *topic) bool { return t.err != nil || t.isPromoted() })
+func (r *Runner) activeTopics() []*Topic {
+	return slices.DeleteFunc(slices.Clone(r.Topics), func(t *Topic) bool { return t.Err != nil || t.IsPromoted() })
 }
 
-func (r *runner) readyLogs() []*copiedLog {
-	return slices.DeleteFunc(logsOf(r.activeTopics()), func(l *copiedLog) bool { return !l.isVerified })
+// ReadyLogs returns the logs to which records may be copied.
+func (r *Runner) ReadyLogs() []*CopiedLog {
+	return slices.DeleteFunc(LogsOf(r.activeTopics()), func(l *CopiedLog) bool { return !l.IsVerified })
 }
 
-func logsOf(topics []*topic) (all []*copiedLog) {
+// LogsOf returns the logs of all topics.
+func LogsOf(topics []*Topic) (all []*CopiedLog) {
 	for _, t := range topics {
-		all = append(all, t.logs...)
+		all = append(all, t.Logs...)
 	}
 	return all
 }
 
-// each calls do for all items, as many at a time as the target has connections.
-func each[T any](items []T, do func(T)) {
+// Each calls do for all items, as many at a time as the target has connections.
+func Each[T any](items []T, do func(T)) {
 	var tasks errgroup.Group
 	tasks.SetLimit(connectionsMax)
 	for _, item := range items {

@@ -7,6 +7,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror/mirrortest"
 )
 
 func TestListTopicsKeepsOnlyResultsThatAreStillValid(t *testing.T) {
@@ -16,19 +17,19 @@ func TestListTopicsKeepsOnlyResultsThatAreStillValid(t *testing.T) {
 		err                 error
 		isVerified, isStill bool
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"no change":             {"copy", 5, nil, true, true},
 		"source has grown":      {"copy", 6, nil, true, false},
-		"last check has failed": {"copy", 5, errInjected, false, true},
+		"last check has failed": {"copy", 5, mirrortest.ErrInjected, false, true},
 		"copy was replaced":     {"other", 5, nil, false, false},
 	}, func(t *testing.T, row row) {
-		l, server := newCopy(sourceLog{end: 5}, 5)
-		l.topic.err = row.err
-		server.copies = []mirroring.Copy{{Name: "t", ID: row.id}}
-		from := &fakeSource{topics: map[string]*sourceTopic{"t": {logs: []sourceLog{{end: row.end}}}}}
-		r := runner{config: new(bridge.Mirror), source: from, target: l.topic.target, topics: []*topic{l.topic}}
-		expectEffect(t, r.listTopics(t.Context(), time.Now()), proceeds)
-		expect(t, "verified", len(r.readyLogs()) == 1, row.isVerified)
-		expect(t, "still", r.topics[0].isStill(), row.isStill)
+		l, server := newCopy(SourceLog{End: 5}, 5)
+		l.Topic.Err = row.err
+		server.Copies = []mirroring.Copy{{Name: "t", ID: row.id}}
+		from := &fakeSource{topics: map[string]*SourceTopic{"t": {Logs: []SourceLog{{End: row.end}}}}}
+		r := Runner{config: new(bridge.Mirror), source: from, Target: l.Topic.Target, Topics: []*Topic{l.Topic}}
+		expectEffect(t, r.ListTopics(t.Context(), time.Now()), proceeds)
+		mirrortest.Expect(t, "verified", len(r.ReadyLogs()) == 1, row.isVerified)
+		mirrortest.Expect(t, "still", r.Topics[0].isStill(), row.isStill)
 	})
 }

@@ -16,26 +16,26 @@ import (
 func TestCutBatchDropsACutBatchAndRefusesOldFormats(t *testing.T) {
 	whole := record.Emptied(0, 1, 0)
 	for n := range len(whole) {
-		if b, _, err := cutBatch(whole[:n]); b != nil || err != nil {
+		if b, _, err := CutBatch(whole[:n]); b != nil || err != nil {
 			t.Errorf("%d bytes: got %v, %v", n, b, err)
 		}
 	}
 	whole[16] = 1
-	if _, _, err := cutBatch(whole); !errors.Is(err, errOldFormat) {
+	if _, _, err := CutBatch(whole); !errors.Is(err, errOldFormat) {
 		t.Error(err)
 	}
 }
 
 func TestTombstonesAcceptGapsOnlyWhileTheLagIsShort(t *testing.T) {
 	at := func(hour int64) time.Time { return time.Unix(hour*3600, 0) }
-	var ts tombstones
+	var ts Tombstones
 	for hour := range int64(10) { // the copy is always an hour behind
-		ts.advance(record.Offset(hour*100), &sourceLog{end: record.Offset(hour*100 + 100)}, at(hour))
+		ts.advance(record.Offset(hour*100), &SourceLog{End: record.Offset(hour*100 + 100)}, at(hour))
 		if !ts.acceptGap(record.Offset(hour*100), 2*time.Hour, at(hour)) {
 			t.Fatalf("refused in hour %d", hour)
 		}
 	}
-	ts.advance(950, &sourceLog{end: 1200}, at(11))
+	ts.advance(950, &SourceLog{End: 1200}, at(11))
 	if ts.acceptGap(950, 2*time.Hour, at(11)) {
 		t.Error("accepted after a lag of three hours")
 	}
@@ -97,13 +97,13 @@ func TestHasDrainedSeparatesADrainedQueueFromARecreatedOne(t *testing.T) {
 }
 
 func TestTopicWaitsWhileItsOffsetsAreNotCopied(t *testing.T) {
-	var copied topic
+	var copied Topic
 	for _, row := range []struct {
 		err  error
 		want string
 	}{{nil, answer.MirrorSynced}, {errUnanswered, answer.MirrorWaiting}, {nil, answer.MirrorSynced}} {
-		copied.beginCheck(mirroring.Copy{}, new(sourceTopic), time.Now())
-		copied.failGroups(row.err)
+		copied.BeginCheck(mirroring.Copy{}, new(SourceTopic), time.Now())
+		copied.FailGroups(row.err)
 		if d := copied.describe(); d.State != row.want || (d.Error != "") != (row.err != nil) {
 			t.Errorf("after %v: %+v", row.err, d)
 		}
@@ -111,11 +111,11 @@ func TestTopicWaitsWhileItsOffsetsAreNotCopied(t *testing.T) {
 }
 
 func TestTopicIsNotSyncedWhileItKeepsDeletedMessages(t *testing.T) {
-	var copied topic
+	var copied Topic
 	for _, want := range []string{answer.MirrorCopying, answer.MirrorSynced} {
-		copied.beginCheck(mirroring.Copy{}, new(sourceTopic), time.Now())
+		copied.BeginCheck(mirroring.Copy{}, new(SourceTopic), time.Now())
 		if want == answer.MirrorCopying {
-			copied.lacksDeletions = true
+			copied.LacksDeletions = true
 		}
 		if d := copied.describe(); d.State != want {
 			t.Errorf("got %+v, want %s", d, want)
@@ -125,7 +125,7 @@ func TestTopicIsNotSyncedWhileItKeepsDeletedMessages(t *testing.T) {
 
 func TestHiddenNotesReportResourcesHiddenFromTheLogin(t *testing.T) {
 	for _, row := range []struct {
-		from source
+		from Source
 		want string
 	}{
 		{&kafkaSource{config: &bridge.Mirror{}}, ""},
@@ -134,7 +134,7 @@ func TestHiddenNotesReportResourcesHiddenFromTheLogin(t *testing.T) {
 		{&jetStreamSource{config: &bridge.Mirror{NATS: "nats://u:p@h"}, isTrunkline: true}, "streams and consumers"},
 		{&jetStreamSource{config: &bridge.Mirror{Creds: "c"}}, "outside the account"},
 	} {
-		if got := strings.Join(row.from.visibility().notes, ""); !strings.Contains(got, row.want) || (got == "") != (row.want == "") {
+		if got := strings.Join(row.from.Visibility().notes, ""); !strings.Contains(got, row.want) || (got == "") != (row.want == "") {
 			t.Errorf("got %q, want %q", got, row.want)
 		}
 	}

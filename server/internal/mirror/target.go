@@ -28,16 +28,16 @@ const (
 	targetTimeout = 40 * time.Second
 )
 
-// target is the mirror's own server. It is safe for concurrent use.
-type target struct {
+// Target is the mirror's own server. It is safe for concurrent use.
+type Target struct {
 	session    nats.Session
 	idle       chan *connection
 	limiter    *rate.Limiter // of bytes; nil: no limit
 	written    atomic.Int64  // offsets
 	payloadMax atomic.Int64  // limits.payload; 0 before the first request
 
-	// send is sendToServer, except in tests.
-	send func(ctx context.Context, c *connection, word string, body []byte) ([]byte, error)
+	// Fake replaces the server in tests.
+	Fake func(word string, body []byte) ([]byte, error)
 }
 
 type connection struct {
@@ -45,9 +45,9 @@ type connection struct {
 	writer restorelog.Writer
 }
 
-func newTarget(session nats.Session, bytesPerSecond int64) *target {
-	t := &target{session: session, idle: make(chan *connection, connectionsMax)}
-	t.send = t.sendToServer
+// NewTarget returns a target without connections. With bytesPerSecond 0, it has no limit.
+func NewTarget(session nats.Session, bytesPerSecond int64) *Target {
+	t := &Target{session: session, idle: make(chan *connection, connectionsMax)}
 	for range connectionsMax {
 		t.idle <- new(connection)
 	}
@@ -57,7 +57,8 @@ func newTarget(session nats.Session, bytesPerSecond int64) *target {
 	return t
 }
 
-func (t *target) close() {
+// Close waits for the requests in flight, and closes the connections.
+func (t *Target) Close() {
 	for range connectionsMax {
 		if c := <-t.idle; c.client != nil {
 			_ = c.client.Close() // no request is in flight
@@ -65,8 +66,8 @@ func (t *target) close() {
 	}
 }
 
-// step sends a step of RESTORE with a body in JSON. result may be nil.
-func (t *target) step(ctx context.Context, word string, body, result any) error {
+// Step sends a step of RESTORE with a body in JSON. result may be nil.
+func (t *Target) Step(ctx context.Context, word string, body, result any) error {
 	text, err := json.Marshal(body)
 	if err != nil {
 		return err
@@ -80,7 +81,10 @@ func (t *target) step(ctx context.Context, word string, body, result any) error 
 	return json.Unmarshal(text, result)
 }
 
-func (t *target) sendToServer(ctx context.Context, c *connection, word string, body []byte) (result []byte, err error) {
+func (t *Target) send(ctx context.Context, c *connection, word string, body []byte) (result []byte, err error) {
+	if t.Fake != nil {
+		return t.Fake(word, body)
+	}
 	if err := cmp.Or(ctx.Err(), t.session.CheckLock()); err != nil {
 		return nil, err
 	}
@@ -103,8 +107,8 @@ func (t *target) sendToServer(ctx context.Context, c *connection, word string, b
 	return result, err
 }
 
-// write appends the batches that gather adds to a log.
-func (t *target) write(ctx context.Context, l *copiedLog, gather func(*restorelog.Writer) error) error {
+// Write appends the batches that gather adds to a log.
+func (t *Target) Write(ctx context.Context, l *CopiedLog, gather func(*restorelog.Writer) error) error {
 	c := <-t.idle
 	largest := 0
 	defer func() {
@@ -114,8 +118,8 @@ func (t *target) write(ctx context.Context, l *copiedLog, gather func(*restorelo
 		t.idle <- c
 	}()
 	w := &c.writer
-	w.BytesMax = l.topic.local.WriteBytes
-	w.OffsetsMax = l.topic.local.WriteOffsets
+	w.BytesMax = l.Topic.Local.WriteBytes
+	w.OffsetsMax = l.Topic.Local.WriteOffsets
 	w.Write = func(ctx context.Context, body []byte) error {
 		largest = max(largest, len(body))
 		if err := t.throttle(ctx, len(body)); err != nil {
@@ -124,19 +128,19 @@ func (t *target) write(ctx context.Context, l *copiedLog, gather func(*restorelo
 		if _, err := t.send(ctx, c, "WRITE", body); err != nil {
 			return err
 		}
-		t.written.Add(int64(max(w.Next-l.position(), 0)))
-		l.end = w.Next
-		l.err = nil
+		t.written.Add(int64(max(w.Next-l.Position(), 0)))
+		l.End = w.Next
+		l.Err = nil
 		return nil
 	}
-	w.Reset(backup.RestoreWrite{Place: l.place(), Start: l.start(), KeepsImports: l.topic.local.State.Cluster != ""}, l.end)
+	w.Reset(backup.RestoreWrite{Place: l.Place(), Start: l.start(), KeepsImports: l.Topic.Local.State.Cluster != ""}, l.End)
 	if err := gather(w); err != nil {
 		return err
 	}
 	return w.Flush(ctx)
 }
 
-func (t *target) throttle(ctx context.Context, size int) error {
+func (t *Target) throttle(ctx context.Context, size int) error {
 	for ; t.limiter != nil && size > 0; size -= t.limiter.Burst() {
 		if err := t.limiter.WaitN(ctx, min(size, t.limiter.Burst())); err != nil {
 			return err
@@ -148,7 +152,7 @@ func (t *target) throttle(ctx context.Context, size int) error {
 // readBytesMax is the size of the responses that all readers of the source together ask for.
 const readBytesMax = 24 << 20
 
-// readBytes returns the share of one reader. With a rate, the readers together get the bytes of one second.
-func readBytes(c *bridge.Mirror, readers int) int {
+// ReadBytes returns the share of one reader. With a rate, the readers together get the bytes of one second.
+func ReadBytes(c *bridge.Mirror, readers int) int {
 	return int(min(cmp.Or(c.BytesPerSecond(), readBytesMax), readBytesMax)) / readers
 }

@@ -16,14 +16,14 @@ func TestWriteReleasesTheBufferOfALargeBatch(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // the rate limit then ends the write before it needs a server
 	var session nats.Session
-	to := newTarget(session, 1)
-	defer to.close()
+	to := NewTarget(session, 1)
+	defer to.Close()
 	var builder record.Builder
 	builder.Reset(nil)
 	builder.Append(&record.Record{Value: make([]byte, keptBytesMax)})
-	l := &copiedLog{topic: &topic{source: &sourceTopic{logs: make([]sourceLog, 1)}}}
+	l := &CopiedLog{Topic: &Topic{Source: &SourceTopic{Logs: make([]SourceLog, 1)}}}
 	var buffer weak.Pointer[byte]
-	err := to.write(ctx, l, func(w *restorelog.Writer) error {
+	err := to.Write(ctx, l, func(w *restorelog.Writer) error {
 		send := w.Write
 		w.Write = func(ctx context.Context, body []byte) error {
 			buffer = weak.Make(&body[0])

@@ -15,9 +15,9 @@ const (
 	firstCopyTime = time.Minute
 )
 
-// tombstones tracks whether the source's cleaner can have purged a tombstone that the copy needs.
-type tombstones struct {
-	synced  time.Time  // the copy needs no tombstone from before this time
+// Tombstones tracks whether the source's cleaner can have purged a tombstone that the copy needs.
+type Tombstones struct {
+	Synced  time.Time  // the copy needs no tombstone from before this time
 	goal    checkpoint // becomes synced when the copy reaches it
 	first   checkpoint // the source when the copy had no records
 	inDoubt bool       // firstCopyTime was needed
@@ -29,25 +29,25 @@ type checkpoint struct {
 	time time.Time
 }
 
-func (ts *tombstones) advance(end record.Offset, source *sourceLog, checked time.Time) {
-	now := checkpoint{source.end, checked}
+func (ts *Tombstones) advance(end record.Offset, source *SourceLog, checked time.Time) {
+	now := checkpoint{source.End, checked}
 	switch {
-	case end <= source.start:
+	case end <= source.Start:
 		ts.first = now
-		ts.synced = checked
-	case end >= source.end:
-		ts.synced = checked
+		ts.Synced = checked
+	case end >= source.End:
+		ts.Synced = checked
 	case end < ts.goal.end:
 		return
-	case ts.goal.time.After(ts.synced):
-		ts.synced = ts.goal.time
+	case ts.goal.time.After(ts.Synced):
+		ts.Synced = ts.goal.time
 	}
 	ts.goal = now
 }
 
 // acceptGap reports whether the copy can continue although the source lacks an offset.
-func (ts *tombstones) acceptGap(off record.Offset, kept time.Duration, now time.Time) bool {
-	if now.Sub(ts.synced) <= kept {
+func (ts *Tombstones) acceptGap(off record.Offset, kept time.Duration, now time.Time) bool {
+	if now.Sub(ts.Synced) <= kept {
 		return true
 	}
 	if off >= ts.first.end || now.Sub(ts.first.time) >= firstCopyTime {

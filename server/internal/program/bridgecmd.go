@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge/nats"
 	"github.com/trunkline-mq/trunkline/plugins/sdk"
 	"github.com/trunkline-mq/trunkline/server/internal/mirror"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror/standby"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
@@ -94,8 +95,13 @@ func composeBridge(p *sdk.Plugin) error {
 func composeMirror(p *sdk.Plugin) error {
 	var c mirror.Config
 	err := sdk.Config(&c)
-	if err == nil {
-		p.Bridge, err = mirror.Start(c, new(net.Dialer), sdk.Logger())
+	if err != nil {
+		return err
 	}
+	start := mirror.Start
+	if c.Trunkline != "" {
+		start = standby.Start
+	}
+	p.Bridge, err = start(c, new(net.Dialer), sdk.Logger())
 	return err
 }

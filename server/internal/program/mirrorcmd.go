@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/mirror"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror/standby"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
@@ -57,7 +58,7 @@ func checkMirrors(args, env []string, stdout, stderr io.Writer) int {
 	}
 	printWarnings(cfg.Warnings, stderr)
 	local := mirror.Local{URL: launch.LocalURL(cfg.Data), PayloadMax: int64(cfg.Limits.Payload), Defaults: cfg.Topics.Defaults}
-	surveys := mirror.Check(context.Background(), mirrors, local)
+	surveys := mirror.Check(context.Background(), mirrors, local, standby.OpenForCheck)
 	code := exitOK
 	for _, s := range surveys {
 		if s.HasErrors() {

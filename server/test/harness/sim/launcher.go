@@ -19,6 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/mirror"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror/standby"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 	"github.com/trunkline-mq/trunkline/server/internal/program/inprocess"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim/memstore"
@@ -117,7 +118,11 @@ func (l *launcher) openMirror(text []byte, inst *launch.Instance, log *slog.Logg
 	if err := json.Unmarshal(text, &c); err != nil {
 		return nil, err
 	}
-	m, err := mirror.Start(c, l.process.sockets, log)
+	start := mirror.Start
+	if c.Trunkline != "" {
+		start = standby.Start
+	}
+	m, err := start(c, l.process.sockets, log)
 	if err != nil {
 		return nil, err
 	}

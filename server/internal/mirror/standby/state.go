@@ -1,4 +1,4 @@
-package mirror
+package standby
 
 import (
 	"cmp"
@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror"
 )
 
 // followedState is the outcome of the last attempt to copy the users and groups, and what the next one has to know.
@@ -35,16 +36,16 @@ type followedState struct {
 const seenEvery = time.Hour
 
 // followState copies the users and groups. Many busy groups take at most a share of the time, except before a promotion.
-func (s *trunklineSource) followState(ctx context.Context, topics []*topic, checked time.Time) {
-	byName := make(map[string]*topic, len(topics))
+func (s *standby) followState(ctx context.Context, topics []*mirror.Topic, checked time.Time) {
+	byName := make(map[string]*mirror.Topic, len(topics))
 	for _, t := range topics {
-		byName[t.local.Name] = t
+		byName[t.Local.Name] = t
 	}
 	if begin := time.Now(); s.source.IsConfirmed || !begin.Before(s.state.dueAt) {
 		s.state = followedState{checked: checked, sent: s.state.sent, unknown: s.state.unknown, isConfirmed: s.source.IsConfirmed}
-		s.state.isMissing = slices.ContainsFunc(topics, func(t *topic) bool { return t.isMissing })
+		s.state.isMissing = slices.ContainsFunc(topics, func(t *mirror.Topic) bool { return t.IsMissing })
 		s.copyState(ctx, byName)
-		s.state.dueAt = time.Now().Add(min(copyShare*time.Since(begin), copyTimeMax))
+		s.state.dueAt = time.Now().Add(min(mirror.CopyShare*time.Since(begin), mirror.CopyTimeMax))
 	} else {
 		s.isBusy = true
 	}
@@ -53,16 +54,16 @@ func (s *trunklineSource) followState(ctx context.Context, topics []*topic, chec
 	}
 	for _, t := range topics {
 		if len(s.state.pending) > 0 {
-			t.pending = s.state.pending[0]
+			t.Pending = s.state.pending[0]
 		}
-		if s.source.GroupsError != "" && t.groupsFailure == "" {
-			t.groupsFailure = "the committed offsets may be outdated: " + s.source.GroupsError
+		if s.source.GroupsError != "" && t.GroupsFailure == "" {
+			t.GroupsFailure = "the committed offsets may be outdated: " + s.source.GroupsError
 		}
 	}
 }
 
 // copyState asks about the deletions first, because the answers may show that the source has gone back in time.
-func (s *trunklineSource) copyState(ctx context.Context, topics map[string]*topic) {
+func (s *standby) copyState(ctx context.Context, topics map[string]*mirror.Topic) {
 	state := &s.state
 	if state.sent == nil {
 		state.sent = make(map[string]sentGroup)
@@ -127,16 +128,16 @@ type vanished struct {
 }
 
 // mayBeCopy reports whether the source may know a local group or user with a mark.
-func (s *trunklineSource) mayBeCopy(mark, id string) bool {
+func (s *standby) mayBeCopy(mark, id string) bool {
 	return mark == s.config.Name || s.link.WasPrimary && !s.state.unknown[id]
 }
 
 // askAboutDeletions sets isDeleted where the source has recorded a deletion.
-func (s *trunklineSource) askAboutDeletions(ctx context.Context, all []*vanished) error {
+func (s *standby) askAboutDeletions(ctx context.Context, all []*vanished) error {
 	var mu sync.Mutex
 	var failure error
 	var evidence string
-	each(all, func(v *vanished) {
+	mirror.Each(all, func(v *vanished) {
 		d, err := s.askAboutDeletion(ctx, v.kind, v.name, v.id)
 		mu.Lock()
 		defer mu.Unlock()
@@ -163,7 +164,7 @@ func (s *trunklineSource) askAboutDeletions(ctx context.Context, all []*vanished
 
 // translate returns the local reference for a reference to a user of the source. Without copied users, it works as a
 // restore does: a local user takes the place of the source's user of that name.
-func (s *trunklineSource) translate(reference string) string {
+func (s *standby) translate(reference string) string {
 	if s.config.CopiesUsers() {
 		return access.Translate(reference, s.source.Cluster.ID, s.own.Cluster.ID)
 	}
@@ -171,7 +172,7 @@ func (s *trunklineSource) translate(reference string) string {
 }
 
 // hasRejoined reports whether everything of the former primary follows the new one.
-func (s *trunklineSource) hasRejoined() bool {
+func (s *standby) hasRejoined() bool {
 	hasFailed := func(g *followedGroup) bool { return g.err != nil }
 	hasState := s.state.isConfirmed && len(s.state.pending) == 0 && !slices.ContainsFunc(s.state.groups, hasFailed)
 	return s.link.Role == switchover.Rejoining && s.isFollowing() && s.handover.isComplete && hasState

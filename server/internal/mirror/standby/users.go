@@ -1,4 +1,4 @@
-package mirror
+package standby
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 )
 
 // copyOf returns a user of the source as this cluster stores it.
-func (s *trunklineSource) copyOf(u *access.User) *access.User {
+func (s *standby) copyOf(u *access.User) *access.User {
 	copied := *u
 	copied.Mirror = s.config.Name
 	copied.ID = s.translate(u.Reference())
@@ -23,7 +23,7 @@ func (s *trunklineSource) copyOf(u *access.User) *access.User {
 }
 
 // vanishedUsers returns the local users that the source does not have, and may have had.
-func (s *trunklineSource) vanishedUsers() (all []*vanished) {
+func (s *standby) vanishedUsers() (all []*vanished) {
 	if !s.config.CopiesUsers() {
 		return nil
 	}
@@ -39,7 +39,7 @@ func (s *trunklineSource) vanishedUsers() (all []*vanished) {
 
 // followUsers copies the rules for all users first, because they may limit each user. Administrators come next, so that the
 // deletion of another one leaves one behind.
-func (s *trunklineSource) followUsers(ctx context.Context, vanishedUsers []*vanished) {
+func (s *standby) followUsers(ctx context.Context, vanishedUsers []*vanished) {
 	if !s.config.CopiesUsers() || s.source.users.IsEmpty() {
 		return
 	}
@@ -69,7 +69,7 @@ func (s *trunklineSource) followUsers(ctx context.Context, vanishedUsers []*vani
 }
 
 // followSharedRules reports whether this cluster has the source's rules for all users.
-func (s *trunklineSource) followSharedRules(ctx context.Context) bool {
+func (s *standby) followSharedRules(ctx context.Context) bool {
 	rules := s.source.users.SharedRules()
 	if slices.Equal(rules, s.own.users.SharedRules()) {
 		return true
@@ -81,7 +81,7 @@ func (s *trunklineSource) followSharedRules(ctx context.Context) bool {
 	return s.changeUser(ctx, change)
 }
 
-func (s *trunklineSource) followUser(ctx context.Context, u *access.User, deleted map[string]string) {
+func (s *standby) followUser(ctx context.Context, u *access.User, deleted map[string]string) {
 	change := mirroring.UserChange{Name: u.Name, User: s.copyOf(u)}
 	present := s.own.users.User(u.Name)
 	switch {
@@ -102,7 +102,7 @@ func (s *trunklineSource) followUser(ctx context.Context, u *access.User, delete
 
 // followWithoutNewLogins repeats a refused change without the identities, nkey and certificate that it adds, because another
 // user may have them. So the copy keeps no revoked rule or password, and two users can exchange their identities.
-func (s *trunklineSource) followWithoutNewLogins(ctx context.Context, present *access.User, refused mirroring.UserChange) {
+func (s *standby) followWithoutNewLogins(ctx context.Context, present *access.User, refused mirroring.UserChange) {
 	u := *refused.User
 	u.Identities = nil
 	for _, id := range refused.User.Identities {
@@ -128,9 +128,9 @@ func sameNameWarning(user string) string {
 }
 
 // changeUser reports whether the change is stored.
-func (s *trunklineSource) changeUser(ctx context.Context, change mirroring.UserChange) bool {
+func (s *standby) changeUser(ctx context.Context, change mirroring.UserChange) bool {
 	change.Mirror = s.config.Name
-	err := s.target.step(ctx, mirroring.StepUser, change, nil)
+	err := s.target.Step(ctx, mirroring.StepUser, change, nil)
 	switch {
 	case err == nil:
 		return true

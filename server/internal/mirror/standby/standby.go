@@ -1,9 +1,17 @@
-package mirror
+// Package standby copies a whole Trunkline cluster: its topics, groups and users. It runs as the mirror with the option
+// trunkline, and does the mirror's part of a switchover.
+//
+// A round waits for the changes of the primary, compares them with the state of its own cluster, lets a mirror.Runner check
+// the topics, and copies the new records. Package switchover has the roles and the steps of the command. In the server's
+// other packages, the files with standby in their names have the parts that the server does itself.
+package standby
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -17,6 +25,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge/nats"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror"
 )
 
 const (
@@ -28,41 +37,64 @@ const (
 	troubleTimeMax = 20 * time.Second
 )
 
-// trunklineSource reads another Trunkline cluster with BACKUP. Besides the topics, it copies all groups and users, and does
-// the mirror's part of a switchover.
-type trunklineSource struct {
+// standby reads the primary with BACKUP. It is the mirror.Source of the checks that its own rounds run.
+type standby struct {
 	config  *bridge.Mirror
 	dialer  nats.Dialer
-	dialOwn ownDialer
-	target  *target // nil in Check
+	dialOwn mirror.OwnDialer
+	target  *mirror.Target // nil in mirror.Check
 
 	ownClient *trunkline.Client
 	conns     *connections
 	reads     sync.WaitGroup
-	troubled  time.Time // since when the broker reports an error for the groups
+	troubled  time.Time // when the broker began to report an error for the groups
 
 	own, source view
 	linkMu      iolock.Mutex    // guards link while logs are verified
-	link        switchover.Link // as it is stored
+	link        switchover.Link // the stored role of this cluster
+
+	described map[*mirror.SourceTopic]*primaryTopic // the results of the last call of Describe
+	progress  progressTable
 
 	isBusy    bool // the next round has work without any change of the source
-	isAwaited bool // by a promotion
+	isAwaited bool // a promotion waits for a confirmed check
 	state     followedState
 	handover  handoverState
 }
 
-func newTrunklineSource(c *bridge.Mirror, dialer nats.Dialer, dialOwn ownDialer) *trunklineSource {
-	return &trunklineSource{config: c, dialer: dialer, dialOwn: dialOwn}
+func newStandby(c *bridge.Mirror, dialer nats.Dialer, dialOwn mirror.OwnDialer) *standby {
+	return &standby{config: c, dialer: dialer, dialOwn: dialOwn, described: make(map[*mirror.SourceTopic]*primaryTopic)}
 }
 
-func (s *trunklineSource) close() {
+// Start starts a mirror with the option trunkline, which connects in the background. The caller must close it.
+func Start(c mirror.Config, dialer nats.Dialer, log *slog.Logger) (bridge.Bridge, error) {
+	return mirror.StartTask(c, dialer, log, func(ctx context.Context, session nats.Session) error {
+		s := newStandby(&c.Mirror, dialer, session.Dial)
+		defer s.Close()
+		r := mirror.NewRunner(&c.Mirror, s, session, log)
+		defer r.Target.Close()
+		s.target = r.Target
+		for {
+			if err := s.round(ctx, r); err != nil {
+				return cmp.Or(context.Cause(ctx), err)
+			}
+		}
+	})
+}
+
+// OpenForCheck implements mirror.ClusterOpener.
+func OpenForCheck(c *bridge.Mirror, dialer nats.Dialer, dialOwn mirror.OwnDialer) mirror.Source {
+	return newStandby(c, dialer, dialOwn)
+}
+
+func (s *standby) Close() {
 	s.disconnect()
 	if s.ownClient != nil {
 		_ = s.ownClient.Close() // it has only read
 	}
 }
 
-func (s *trunklineSource) disconnect() {
+func (s *standby) disconnect() {
 	if s.conns != nil {
 		s.conns.close()
 	}
@@ -71,8 +103,7 @@ func (s *trunklineSource) disconnect() {
 }
 
 // round waits for changes, applies them, and copies the new records.
-func (s *trunklineSource) round(ctx context.Context, r *runner) error {
-	s.target = r.target
+func (s *standby) round(ctx context.Context, r *mirror.Runner) error {
 	begin := time.Now()
 	if err := s.prepare(ctx, r); err != nil {
 		return err
@@ -93,14 +124,14 @@ func (s *trunklineSource) round(ctx context.Context, r *runner) error {
 	}
 	report, err := s.check(ctx, r, begin)
 	if err == nil {
-		s.isAwaited, err = r.send(ctx, report, s.checkedAt(begin))
+		s.isAwaited, err = r.Send(ctx, report, s.checkedAt(begin))
 	}
 	if err != nil {
 		return err
 	}
-	pause := min(max(copyShare*time.Since(polled), roundTimeMin), copyTimeMin)
+	pause := min(max(mirror.CopyShare*time.Since(polled), roundTimeMin), mirror.CopyTimeMin)
 	if s.isFollowing() {
-		s.copy(ctx, r.readyLogs(), time.Now().Add(copyTimeMin))
+		s.Copy(ctx, r.ReadyLogs(), time.Now().Add(mirror.CopyTimeMin))
 	}
 	if s.source.Fence != 0 {
 		pause = roundTimeMin
@@ -110,15 +141,15 @@ func (s *trunklineSource) round(ctx context.Context, r *runner) error {
 
 // checkedAt returns the time since which the round that began at begin has seen the whole source. That is an earlier time
 // if the round has skipped the users and groups.
-func (s *trunklineSource) checkedAt(begin time.Time) time.Time {
+func (s *standby) checkedAt(begin time.Time) time.Time {
 	if s.isFollowing() && !s.state.checked.IsZero() {
 		return s.state.checked
 	}
 	return begin
 }
 
-// prepare does what does not need the source, and connects to it.
-func (s *trunklineSource) prepare(ctx context.Context, r *runner) error {
+// prepare reads the role of this cluster, finishes an interrupted promotion, and connects to the source.
+func (s *standby) prepare(ctx context.Context, r *mirror.Runner) error {
 	if s.ownClient == nil {
 		if err := s.pollOwn(ctx, nil); err != nil {
 			return err
@@ -134,22 +165,22 @@ func (s *trunklineSource) prepare(ctx context.Context, r *runner) error {
 		avoided = s.conns.main.Address()
 		s.disconnect()
 		s.troubled = time.Time{}
-		r.topics = nil
+		r.Topics = nil
 	}
 	return s.connect(ctx, avoided)
 }
 
-func (s *trunklineSource) connect(ctx context.Context, avoided string) (err error) {
+func (s *standby) connect(ctx context.Context, avoided string) (err error) {
 	if s.conns == nil {
 		s.source = view{}
-		s.conns, err = dialTrunkline(ctx, s.config, s.dialer, s.link.Brokers, avoided)
+		s.conns, err = dialPrimary(ctx, s.config, s.dialer, s.link.Brokers, avoided)
 	} else if failure := s.conns.failure.Load(); failure != nil {
 		return fmt.Errorf("read from the source: %w", *failure)
 	}
 	return err
 }
 
-func (s *trunklineSource) wait() time.Duration {
+func (s *standby) wait() time.Duration {
 	switch {
 	case s.isBusy:
 		return 0
@@ -160,7 +191,7 @@ func (s *trunklineSource) wait() time.Duration {
 }
 
 // sourceParts returns what the role needs of the source. An idle mirror costs its source nothing.
-func (s *trunklineSource) sourceParts() []string {
+func (s *standby) sourceParts() []string {
 	switch {
 	case s.link.Role.Follows():
 		return allParts
@@ -170,7 +201,7 @@ func (s *trunklineSource) sourceParts() []string {
 	return nil
 }
 
-func (s *trunklineSource) ownParts() []string {
+func (s *standby) ownParts() []string {
 	switch {
 	case s.link.Role == switchover.Rejoining:
 		return allParts
@@ -182,7 +213,8 @@ func (s *trunklineSource) ownParts() []string {
 	return nil
 }
 
-func (s *trunklineSource) pollSource(ctx context.Context, parts []string, confirms bool, wait time.Duration) error {
+// pollSource applies the source's next changes to its view, and explains the errors that an operator can fix.
+func (s *standby) pollSource(ctx context.Context, parts []string, confirms bool, wait time.Duration) error {
 	err := s.source.poll(ctx, commandOf(s.conns.main), parts, confirms, wait)
 	fault, _ := errors.AsType[*trunkline.ServerError](err)
 	switch {
@@ -200,7 +232,8 @@ func (s *trunklineSource) pollSource(ctx context.Context, parts []string, confir
 	return nil
 }
 
-func (s *trunklineSource) pollOwn(ctx context.Context, parts []string) (err error) {
+// pollOwn applies this cluster's changes to its view, and reads the stored role.
+func (s *standby) pollOwn(ctx context.Context, parts []string) (err error) {
 	if s.ownClient == nil {
 		s.ownClient, err = s.dialOwn(ctx)
 		if err != nil {
@@ -215,25 +248,26 @@ func (s *trunklineSource) pollOwn(ctx context.Context, parts []string) (err erro
 }
 
 // check applies the state of the source as far as the role allows it, and describes the result.
-func (s *trunklineSource) check(ctx context.Context, r *runner, begin time.Time) (report mirroring.Report, _ error) {
+func (s *standby) check(ctx context.Context, r *mirror.Runner, begin time.Time) (report mirroring.Report, _ error) {
 	if s.link.Role == "" || s.whyStopped() != "" {
 		return s.reportPaused(ctx)
 	}
 	if err := s.compareWithPrimary(ctx); err != nil {
 		return report, err
 	}
-	if err := r.listTopics(ctx, begin); err != nil {
+	if err := r.ListTopics(ctx, begin); err != nil {
 		return report, err
 	}
-	if err := s.followTopicDeletions(ctx, r.topics); err != nil {
+	if err := s.followTopicDeletions(ctx, r.Topics); err != nil {
 		return report, err
 	}
 	if s.whyStopped() != "" {
 		return s.reportPaused(ctx)
 	}
-	r.check(ctx)
+	r.Check(ctx)
+	s.progress.keepOnly(mirror.LogsOf(r.Topics))
 	if s.isFollowing() {
-		s.followState(ctx, r.topics, begin)
+		s.followState(ctx, r.Topics, begin)
 	}
 	if s.hasRejoined() {
 		s.isBusy = true
@@ -241,14 +275,14 @@ func (s *trunklineSource) check(ctx context.Context, r *runner, begin time.Time)
 			return report, err
 		}
 	}
-	report = r.report()
-	s.completeReport(&report, r.topics)
+	report = r.Report()
+	s.completeReport(&report, r.Topics)
 	return report, nil
 }
 
-func (s *trunklineSource) visibility() visibility { return visibility{} }
+func (s *standby) Visibility() mirror.Visibility { return mirror.Visibility{} }
 
-func (s *trunklineSource) omissions(_ []string, payloadMax int64) []string {
+func (s *standby) Omissions(_ []string, payloadMax int64) []string {
 	theirs := int64(s.conns.main.Info().MaxPayload)
 	if payloadMax <= 0 || payloadMax >= theirs {
 		return nil

@@ -1,4 +1,4 @@
-package mirror
+package standby
 
 import (
 	"cmp"
@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror"
 )
 
 const (
@@ -36,25 +37,25 @@ type pendingRead struct {
 	err   error
 }
 
-// copy copies the logs up to the ends of the last check, because later records may need later settings.
-func (s *trunklineSource) copy(ctx context.Context, logs []*copiedLog, until time.Time) {
-	logs = slices.DeleteFunc(logs, func(l *copiedLog) bool {
-		return l.position() >= l.source().end || l.topic.source.holdsStart && l.topic.local.Exact != setting.Exact
+// Copy copies the logs up to the ends of the last check, because later records may need later settings.
+func (s *standby) Copy(ctx context.Context, logs []*mirror.CopiedLog, until time.Time) {
+	logs = slices.DeleteFunc(logs, func(l *mirror.CopiedLog) bool {
+		return l.Position() >= l.Source().End || l.Topic.Source.HoldsStart && l.Topic.Local.Exact != setting.Exact
 	})
 	s.isBusy = s.isBusy || len(logs) > 0
 	rand.Shuffle(len(logs), func(i, j int) { logs[i], logs[j] = logs[j], logs[i] }) // the first logs can take all the time
-	rank := func(l *copiedLog) int {
-		if l.progress.read != nil { // first, which limits the memory of the reads
+	rank := func(l *mirror.CopiedLog) int {
+		if s.progress.of(l).read != nil { // first, which limits the memory of the reads
 			return 0
 		}
 		return 1
 	}
-	slices.SortStableFunc(logs, func(a, b *copiedLog) int { return cmp.Compare(rank(a), rank(b)) })
+	slices.SortStableFunc(logs, func(a, b *mirror.CopiedLog) int { return cmp.Compare(rank(a), rank(b)) })
 	var tasks errgroup.Group
 	tasks.SetLimit(logsAtOnce)
 	for _, l := range logs {
 		tasks.Go(func() error {
-			l.fail(s.copyLog(ctx, l, max(readBytes(s.config, min(len(logs), logsAtOnce)), readBytesMin), until))
+			l.Fail(s.copyLog(ctx, l, max(mirror.ReadBytes(s.config, min(len(logs), logsAtOnce)), readBytesMin), until))
 			return nil
 		})
 	}
@@ -62,11 +63,11 @@ func (s *trunklineSource) copy(ctx context.Context, logs []*copiedLog, until tim
 }
 
 // copyLog reads the next batches while it writes the last ones.
-func (s *trunklineSource) copyLog(ctx context.Context, l *copiedLog, bytes int, until time.Time) error {
-	p := &l.progress
-	for l.position() < l.source().end && time.Now().Before(until) {
-		if p.read == nil || p.read.from > l.position() {
-			p.read = s.startRead(ctx, l, l.position(), bytes)
+func (s *standby) copyLog(ctx context.Context, l *mirror.CopiedLog, bytes int, until time.Time) error {
+	p := s.progress.of(l)
+	for l.Position() < l.Source().End && time.Now().Before(until) {
+		if p.read == nil || p.read.from > l.Position() {
+			p.read = s.startRead(ctx, l, l.Position(), bytes)
 		}
 		read := p.read
 		if !read.await(until) {
@@ -75,36 +76,36 @@ func (s *trunklineSource) copyLog(ctx context.Context, l *copiedLog, bytes int, 
 		p.read = nil
 		p.isSlow = read.err != nil
 		if errors.Is(read.err, trunkline.ErrOffsetOutOfRange) { // this request makes the broker notice the new start
-			_, err := s.conns.command(ctx, logRequest(l))
+			_, err := s.conns.command(ctx, s.logRequest(l))
 			return err
 		}
-		batches, err := splitBatches(read.data, l.source().end)
+		batches, err := splitBatches(read.data, l.Source().End)
 		if err := cmp.Or(read.err, err); err != nil {
 			return err
 		}
-		next := l.source().end // a log can end with a gap
+		next := l.Source().End // a log can end with a gap
 		if len(batches) > 0 {
 			next = batches[len(batches)-1].NextOffset()
-		} else if read.from < l.position() || read.begin.Before(l.topic.checked) { // the end was another one
+		} else if read.from < l.Position() || read.begin.Before(l.Topic.Checked) { // the end was another one
 			continue
 		}
-		if next < l.source().end {
-			p.read = s.startRead(ctx, l, max(next, l.position()), bytes)
+		if next < l.Source().End {
+			p.read = s.startRead(ctx, l, max(next, l.Position()), bytes)
 		}
-		if err := l.topic.target.write(ctx, l, func(w *restorelog.Writer) error { return l.addBatches(ctx, w, batches, next) }); err != nil {
+		if err := l.Topic.Target.Write(ctx, l, func(w *restorelog.Writer) error { return s.addBatches(ctx, l, w, batches, next) }); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *trunklineSource) startRead(ctx context.Context, l *copiedLog, from record.Offset, bytes int) *pendingRead {
+func (s *standby) startRead(ctx context.Context, l *mirror.CopiedLog, from record.Offset, bytes int) *pendingRead {
 	read := &pendingRead{from: from, begin: time.Now(), done: make(chan struct{})}
-	if l.err != nil { // without a size, the source checks each batch, and so notices a damaged replica
+	if l.Err != nil { // without a size, the source checks each batch, and so notices a damaged replica
 		bytes = 0
 	}
-	text := readRequest(rulesOf(l.topic).ID, l.id, from, bytes)
-	conns, isSlow := s.conns, l.progress.isSlow
+	text := readRequest(s.sourceState(l.Topic).ID, l.ID, from, bytes)
+	conns, isSlow := s.conns, s.progress.of(l).isSlow
 	s.reads.Go(func() {
 		defer close(read.done)
 		if isSlow {
@@ -133,26 +134,26 @@ func (r *pendingRead) await(until time.Time) bool {
 
 // splitBatches returns the batches of a response that begin below an offset.
 func splitBatches(data []byte, end record.Offset) (all []record.Batch, _ error) {
-	b, rest, err := cutBatch(data)
-	for ; b != nil && b.BaseOffset() < end; b, rest, err = cutBatch(rest) {
+	b, rest, err := mirror.CutBatch(data)
+	for ; b != nil && b.BaseOffset() < end; b, rest, err = mirror.CutBatch(rest) {
 		all = append(all, b)
 	}
 	return all, err
 }
 
 // addBatches passes the batches for the offsets up to end to a writer. Aborted and removed records become gaps.
-func (l *copiedLog) addBatches(ctx context.Context, w *restorelog.Writer, batches []record.Batch, end record.Offset) error {
-	removed := offsetrange.List(rulesOf(l.topic).log(l.id).Removed)
+func (s *standby) addBatches(ctx context.Context, l *mirror.CopiedLog, w *restorelog.Writer, batches []record.Batch, end record.Offset) error {
+	removed := offsetrange.List(s.sourceState(l.Topic).log(l.ID).Removed)
 	var thinner codec.Thinner
 	defer thinner.Close()
-	hasRecords := l.end > l.source().start
-	next := l.position()
+	hasRecords := l.End > l.Source().Start
+	next := l.Position()
 	for _, b := range batches {
 		if b.NextOffset() <= next {
 			continue
 		}
 		if b.BaseOffset() > next || b.Count() <= b.LastDelta() {
-			if err := l.checkGap(next, hasRecords); err != nil {
+			if err := l.CheckGap(next, hasRecords); err != nil {
 				return err
 			}
 		}
@@ -162,7 +163,7 @@ func (l *copiedLog) addBatches(ctx context.Context, w *restorelog.Writer, batche
 		}
 	}
 	if next < end {
-		if err := l.checkGap(next, hasRecords); err != nil {
+		if err := l.CheckGap(next, hasRecords); err != nil {
 			return err
 		}
 	}

@@ -1,4 +1,4 @@
-package mirror
+package standby
 
 import (
 	"context"
@@ -13,25 +13,26 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror"
 )
 
 // peer returns the link that the source has stored for this cluster. Without one, it has no role.
-func (s *trunklineSource) peer() switchover.Link {
+func (s *standby) peer() switchover.Link {
 	_, l := s.source.Cluster.Links.With(s.own.Cluster.ID)
 	return l
 }
 
-func (s *trunklineSource) isFollowing() bool { return s.link.Role.Follows() && s.whyStopped() == "" }
+func (s *standby) isFollowing() bool { return s.link.Role.Follows() && s.whyStopped() == "" }
 
 // isSplit reports whether both clusters accept writes. A source without an entry for this cluster never becomes a standby.
-func (s *trunklineSource) isSplit() bool {
+func (s *standby) isSplit() bool {
 	peer := s.peer()
 	lacksEntry := peer.Role == "" && s.link.Term > 0 && s.source.Cluster.HasTopics && !s.source.Cluster.IsUndecided
 	return s.link.Role == switchover.Primary && (peer.Role == switchover.Primary || lacksEntry)
 }
 
 // isSuperseded reports whether this cluster is the former primary of a split.
-func (s *trunklineSource) isSuperseded() bool {
+func (s *standby) isSuperseded() bool {
 	return s.isSplit() && s.peer().Role != "" && s.peer().Term >= s.link.Term
 }
 
@@ -39,7 +40,7 @@ const resumeAdvice = "; nothing is copied or deleted, because the standby may ha
 	"stop the source and run trunkline mirror promote --force, or accept the source as it is with trunkline mirror resume"
 
 // whyStopped returns the evidence that the source is not the cluster that the standby has followed, or "".
-func (s *trunklineSource) whyStopped() string {
+func (s *standby) whyStopped() string {
 	l, found := &s.link, &s.source.Cluster
 	switch {
 	case !l.Role.Follows():
@@ -55,7 +56,7 @@ func (s *trunklineSource) whyStopped() string {
 }
 
 // stop stores the evidence that the source has gone back in time. It is safe for concurrent use.
-func (s *trunklineSource) stop(ctx context.Context, evidence string) error {
+func (s *standby) stop(ctx context.Context, evidence string) error {
 	s.linkMu.Lock()
 	defer s.linkMu.Unlock()
 	if s.link.Stopped != "" {
@@ -66,11 +67,11 @@ func (s *trunklineSource) stop(ctx context.Context, evidence string) error {
 	return s.storeLink(ctx, next)
 }
 
-func (s *trunklineSource) storeLink(ctx context.Context, next switchover.Link) error {
+func (s *standby) storeLink(ctx context.Context, next switchover.Link) error {
 	if reflect.DeepEqual(next, s.link) {
 		return nil
 	}
-	if err := s.target.step(ctx, mirroring.StepLink, mirroring.LinkChange{Mirror: s.config.Name, Before: s.link, Link: next}, nil); err != nil {
+	if err := s.target.Step(ctx, mirroring.StepLink, mirroring.LinkChange{Mirror: s.config.Name, Before: s.link, Link: next}, nil); err != nil {
 		return fmt.Errorf("store the role of this cluster: %w", err)
 	}
 	s.link = next
@@ -78,8 +79,8 @@ func (s *trunklineSource) storeLink(ctx context.Context, next switchover.Link) e
 }
 
 // finish ends the role Promoting or Rejoining. The next round reads the new role.
-func (s *trunklineSource) finish(ctx context.Context) error {
-	return s.target.step(ctx, mirroring.StepLink, mirroring.LinkChange{Mirror: s.config.Name, Link: s.link, Finishes: true}, nil)
+func (s *standby) finish(ctx context.Context) error {
+	return s.target.Step(ctx, mirroring.StepLink, mirroring.LinkChange{Mirror: s.config.Name, Link: s.link, Finishes: true}, nil)
 }
 
 var (
@@ -89,7 +90,7 @@ var (
 )
 
 // settleLink stores the first role, and what the mirror has to remember about its source.
-func (s *trunklineSource) settleLink(ctx context.Context) error {
+func (s *standby) settleLink(ctx context.Context) error {
 	found := &s.source.Cluster
 	if found.ID == s.own.Cluster.ID {
 		return errOwnCluster
@@ -106,12 +107,12 @@ func (s *trunklineSource) settleLink(ctx context.Context) error {
 	return s.storeLink(ctx, next)
 }
 
-func (s *trunklineSource) lacksUsers() bool {
+func (s *standby) lacksUsers() bool {
 	return s.source.Cluster.HasUsers && !s.own.Cluster.HasUsers
 }
 
 // nextLink returns false while it is unclear which cluster is the primary.
-func (s *trunklineSource) nextLink() (next switchover.Link, isDecided bool) {
+func (s *standby) nextLink() (next switchover.Link, isDecided bool) {
 	found := &s.source.Cluster
 	next = s.link
 	next.IsPartial = !s.config.CopiesCluster()
@@ -139,7 +140,7 @@ func (s *trunklineSource) nextLink() (next switchover.Link, isDecided bool) {
 	return next, isDecided
 }
 
-func (s *trunklineSource) describeRoles() *answer.Standby {
+func (s *standby) describeRoles() *answer.Standby {
 	peer := s.peer()
 	d := &answer.Standby{
 		Role: string(s.link.Role), Term: s.link.Term, PeerRole: string(peer.Role), PeerTerm: peer.Term,
@@ -152,7 +153,7 @@ func (s *trunklineSource) describeRoles() *answer.Standby {
 }
 
 // reportPaused describes a mirror that has no role, or has stopped.
-func (s *trunklineSource) reportPaused(ctx context.Context) (report mirroring.Report, _ error) {
+func (s *standby) reportPaused(ctx context.Context) (report mirroring.Report, _ error) {
 	report.Name = s.config.Name
 	report.Standby = s.describeRoles()
 	if s.link.Role == "" {
@@ -163,7 +164,7 @@ func (s *trunklineSource) reportPaused(ctx context.Context) (report mirroring.Re
 		return report, nil
 	}
 	var copies []mirroring.Copy
-	err := s.target.step(ctx, mirroring.StepList, s.config.Name, &copies)
+	err := s.target.Step(ctx, mirroring.StepList, s.config.Name, &copies)
 	for _, c := range copies {
 		report.Topics = append(report.Topics, answer.MirrorTopic{Name: c.Name, State: answer.MirrorStopped, Lag: -1, Error: "the whole mirror has stopped"})
 	}
@@ -171,11 +172,11 @@ func (s *trunklineSource) reportPaused(ctx context.Context) (report mirroring.Re
 }
 
 // completeReport adds what a switchover has to know.
-func (s *trunklineSource) completeReport(report *mirroring.Report, topics []*topic) {
+func (s *standby) completeReport(report *mirroring.Report, topics []*mirror.Topic) {
 	d := s.describeRoles()
 	report.Standby = d
 	if s.config.Topics == nil { // the user sees all topics, and there may be none
-		report.Warnings = slices.DeleteFunc(report.Warnings, func(text string) bool { return slices.Contains(unmatchedPatterns(nil, nil), text) })
+		report.Warnings = slices.DeleteFunc(report.Warnings, func(text string) bool { return slices.Contains(mirror.UnmatchedPatterns(nil, nil), text) })
 	}
 	d.Differences = s.handover.differences
 	d.Pending = slices.Clone(s.handover.pending)
@@ -202,19 +203,19 @@ func (s *trunklineSource) completeReport(report *mirroring.Report, topics []*top
 	if s.source.FencePending != "" {
 		d.Pending = append(d.Pending, s.source.FencePending)
 	}
-	if isFarBehind(topics) {
+	if s.isFarBehind(topics) {
 		d.Pending = append(d.Pending, "the copies are far behind")
 	}
 	byName, own := s.source.byName(), s.own.byName()
 	for i, t := range topics {
-		if t.source != nil {
-			report.Reserved = append(report.Reserved, t.local.Name)
-			report.Reserved = append(report.Reserved, t.source.settings.Patterns()...)
+		if t.Source != nil {
+			report.Reserved = append(report.Reserved, t.Local.Name)
+			report.Reserved = append(report.Reserved, t.Source.Settings.Patterns()...)
 		}
-		if local := own[t.local.Name]; s.link.Role == switchover.Rejoining && local != nil && local.isFenced() {
+		if local := own[t.Local.Name]; s.link.Role == switchover.Rejoining && local != nil && local.isFenced() {
 			continue // it is about to become a copy
 		}
-		classify(t, byName[t.local.Name], &report.Topics[i], d)
+		classify(t, byName[t.Local.Name], &report.Topics[i], d)
 	}
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		if byName[name].Attached && s.config.Topics.Selects(name) {
@@ -224,18 +225,18 @@ func (s *trunklineSource) completeReport(report *mirroring.Report, topics []*top
 }
 
 // classify adds a topic to the kept copies, or to what a switchover waits for.
-func classify(t *topic, from *viewedTopic, d *answer.MirrorTopic, into *answer.Standby) {
+func classify(t *mirror.Topic, from *viewedTopic, d *answer.MirrorTopic, into *answer.Standby) {
 	obstacle := ""
 	switch {
-	case t.source == nil && t.local.State.IsReadOnly() && t.local.State.Differences == nil:
+	case t.Source == nil && t.Local.State.IsReadOnly() && t.Local.State.Differences == nil:
 		into.Kept = append(into.Kept, d.Name)
-	case t.source == nil:
-	case t.isPromoted():
+	case t.Source == nil:
+	case t.IsPromoted():
 		obstacle = "its copy is promoted, and the source still has it; delete one of them"
 	case d.State == answer.MirrorStopped || d.State == answer.MirrorRefused:
 		obstacle = d.Error
-	case t.whyTooShort() != "":
-		obstacle = t.whyTooShort()
+	case t.WhyTooShort() != "":
+		obstacle = t.WhyTooShort()
 	case from.Copy.IsReadOnly:
 		obstacle = fmt.Sprintf("mirror %s still copies it at the source; promote or delete it there", from.Copy.Mirror)
 	}
@@ -250,21 +251,21 @@ const (
 	behindTimeMax  = 5 * time.Second
 )
 
-func isFarBehind(topics []*topic) bool {
+func (s *standby) isFarBehind(topics []*mirror.Topic) bool {
 	var bytes int64
 	for _, t := range topics {
-		if t.err != nil || t.isPromoted() {
+		if t.Err != nil || t.IsPromoted() {
 			continue
 		}
-		for id, l := range t.logs {
-			found := rulesOf(t).log(partition.ID(id))
-			if !l.isVerified || l.position() >= found.Stable {
+		for id, l := range t.Logs {
+			found := s.sourceState(t).log(partition.ID(id))
+			if !l.IsVerified || l.Position() >= found.Stable {
 				continue
 			}
-			if t.checked.Sub(l.tombstones.synced) > behindTimeMax {
+			if t.Checked.Sub(l.Tombstones.Synced) > behindTimeMax {
 				return true
 			}
-			bytes += found.Bytes / int64(found.End-found.Start) * int64(found.Stable-l.position())
+			bytes += found.Bytes / int64(found.End-found.Start) * int64(found.Stable-l.Position())
 		}
 	}
 	return bytes > behindBytesMax

@@ -1,4 +1,4 @@
-package mirror
+package standby
 
 import (
 	"testing"
@@ -8,20 +8,21 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror"
 )
 
 func TestPromotedTopicIsNoObstacleWhileItsClusterRejoins(t *testing.T) {
 	for role, want := range map[switchover.Role]int{switchover.Rejoining: 0, switchover.Standby: 1} {
 		viewed := new(viewedTopic)
 		viewed.Name = "t"
-		s := trunklineSource{config: new(bridge.Mirror)}
+		s := standby{config: new(bridge.Mirror)}
 		s.link.Role = role
 		s.own.topics = map[string]*viewedTopic{"id": viewed}
 		s.source.topics = s.own.topics
-		promoted := &topic{source: new(sourceTopic), local: mirroring.Copy{Name: "t", State: mirroring.State{Ends: []record.Offset{1}}}}
+		promoted := &mirror.Topic{Source: new(mirror.SourceTopic), Local: mirroring.Copy{Name: "t", State: mirroring.State{Ends: []record.Offset{1}}}}
 		var report mirroring.Report
 		report.Topics = []answer.MirrorTopic{{Name: "t"}}
-		s.completeReport(&report, []*topic{promoted})
+		s.completeReport(&report, []*mirror.Topic{promoted})
 		if got := report.Standby.Obstacles; len(got) != want {
 			t.Errorf("role %s has the obstacles %q, want %d", role, got, want)
 		}

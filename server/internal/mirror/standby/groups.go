@@ -1,4 +1,4 @@
-package mirror
+package standby
 
 import (
 	"cmp"
@@ -17,13 +17,14 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror"
 )
 
 // followedGroup is a group of the source, in the terms of the copies.
 type followedGroup struct {
 	mirroring.Replacement
 	selectedAs string   // the name that the option groups matches
-	topics     []string // in which it has a position at the source
+	topics     []string // the topics in which it has a position at the source
 	sent       sentGroup
 
 	isIncomplete bool   // a position is ahead of its copy, or has no copy yet
@@ -40,7 +41,7 @@ type sentGroup struct {
 
 // selectedName returns a name of the group that the option groups selects, or "". As for the other sources, that can be the
 // name that Kafka's or JetStream's clients know.
-func (s *trunklineSource) selectedName(name string) string {
+func (s *standby) selectedName(name string) string {
 	_, short, _ := strings.Cut(name, ":")
 	for _, one := range []string{name, group.ToKafka(name), short} {
 		if one != "" && s.config.Groups.Selects(one) {
@@ -51,7 +52,7 @@ func (s *trunklineSource) selectedName(name string) string {
 }
 
 // scopeOf returns the topic with which the name of a consumer or queue group begins.
-func scopeOf(name string, topics map[string]*topic) *topic {
+func scopeOf(name string, topics map[string]*mirror.Topic) *mirror.Topic {
 	scope, _, isScoped := strings.Cut(name, ":")
 	if !isScoped {
 		return nil
@@ -60,30 +61,30 @@ func scopeOf(name string, topics map[string]*topic) *topic {
 }
 
 // isFollowed reports whether a topic, which may be nil, is a copy that follows its source in this check.
-func (t *topic) isFollowed() bool { return t != nil && t.err == nil && !t.isPromoted() }
+func isFollowed(t *mirror.Topic) bool { return t != nil && t.Err == nil && !t.IsPromoted() }
 
 // isKept reports whether a topic, which may be nil, is a copy that has stopped, or was promoted after its source was deleted.
-func (t *topic) isKept() bool {
+func isKept(t *mirror.Topic) bool {
 	if t == nil {
 		return false
 	}
-	_, isStopped := errors.AsType[stopError](t.err)
-	return isStopped || t.local.State.LacksSource()
+	_, isStopped := errors.AsType[mirror.StopError](t.Err)
+	return isStopped || t.Local.State.LacksSource()
 }
 
 // vanishedGroups returns the local groups that the source does not have, and may have had. The consumers of a kept copy
 // stay with it.
-func (s *trunklineSource) vanishedGroups(topics map[string]*topic) (all []*vanished) {
+func (s *standby) vanishedGroups(topics map[string]*mirror.Topic) (all []*vanished) {
 	for name, g := range s.own.groups {
 		found := s.source.groups[name]
-		if (found == nil || found.ID != g.ID) && s.mayBeCopy(g.Mirror, g.ID) && !scopeOf(name, topics).isKept() {
+		if (found == nil || found.ID != g.ID) && s.mayBeCopy(g.Mirror, g.ID) && !isKept(scopeOf(name, topics)) {
 			all = append(all, &vanished{kind: backup.DeletedGroup, name: name, id: g.ID, localID: g.ID, isCopied: g.Mirror == s.config.Name})
 		}
 	}
 	return all
 }
 
-func (s *trunklineSource) followGroups(ctx context.Context, topics map[string]*topic, vanishedGroups []*vanished) {
+func (s *standby) followGroups(ctx context.Context, topics map[string]*mirror.Topic, vanishedGroups []*vanished) {
 	state := &s.state
 	for _, v := range vanishedGroups {
 		if !v.isDeleted {
@@ -100,21 +101,21 @@ func (s *trunklineSource) followGroups(ctx context.Context, topics map[string]*t
 			state.groups = append(state.groups, g)
 		}
 	}
-	each(state.groups, func(g *followedGroup) { g.err = s.sendGroup(ctx, g, topics) })
+	mirror.Each(state.groups, func(g *followedGroup) { g.err = s.sendGroup(ctx, g, topics) })
 	clear(state.sent)
 	for _, g := range state.groups {
 		state.sent[g.ID] = g.sent
 	}
 }
 
-func (s *trunklineSource) deleteGroup(ctx context.Context, name, id string, ifUnused bool) error {
+func (s *standby) deleteGroup(ctx context.Context, name, id string, ifUnused bool) error {
 	deletion := mirroring.Replacement{ChangedGroup: backup.ChangedGroup{ID: id, Mirror: s.config.Name}, IsDeleted: true, IfUnused: ifUnused}
 	deletion.Name = name
-	return s.target.step(ctx, mirroring.StepReplace, deletion, nil)
+	return s.target.Step(ctx, mirroring.StepReplace, deletion, nil)
 }
 
 // convertGroup returns nil for a group that is not copied.
-func (s *trunklineSource) convertGroup(from *backup.ChangedGroup, topics map[string]*topic) *followedGroup {
+func (s *standby) convertGroup(from *backup.ChangedGroup, topics map[string]*mirror.Topic) *followedGroup {
 	g := &followedGroup{Replacement: mirroring.Replacement{ChangedGroup: *from}, selectedAs: s.selectedName(from.Name), sent: s.state.sent[from.ID]}
 	g.Mirror = s.config.Name
 	g.TranslateOwners(s.translate)
@@ -125,10 +126,10 @@ func (s *trunklineSource) convertGroup(from *backup.ChangedGroup, topics map[str
 	g.State.Positions = s.convertPositions(g, from.State.Positions, local.Positions, topics)
 	scope := scopeOf(from.Name, topics)
 	if scope != nil {
-		g.topics = append(g.topics, scope.local.Name)
+		g.topics = append(g.topics, scope.Local.Name)
 	}
 	g.topics = slices.Compact(slices.Sorted(slices.Values(g.topics)))
-	lacksStream := from.Consumer != nil && (scope == nil || scope.source == nil || scope.isKept() || scope.isPromoted())
+	lacksStream := from.Consumer != nil && (scope == nil || scope.Source == nil || isKept(scope) || scope.IsPromoted())
 	if g.selectedAs == "" || lacksStream || s.config.Topics != nil && len(g.topics) == 0 {
 		return nil
 	}
@@ -140,7 +141,7 @@ func (s *trunklineSource) convertGroup(from *backup.ChangedGroup, topics map[str
 
 // convertPositions lowers each position to the end of its copy, because a reader would otherwise reset it. In a log that
 // does not follow now, the group keeps its local position.
-func (s *trunklineSource) convertPositions(g *followedGroup, source, local []backup.Position, topics map[string]*topic) (all []backup.Position) {
+func (s *standby) convertPositions(g *followedGroup, source, local []backup.Position, topics map[string]*mirror.Topic) (all []backup.Position) {
 	for _, p := range source {
 		if from := s.source.topics[p.TopicID]; from != nil && from.Attached && s.config.Topics.Selects(from.Name) {
 			p.TopicID = s.attachedID(from)
@@ -160,16 +161,16 @@ func (s *trunklineSource) convertPositions(g *followedGroup, source, local []bac
 			continue
 		}
 		before := p
-		p.Place = l.place()
+		p.Place = l.Place()
 		p.Done = slices.Clone(p.Done)
 		p.Tried = slices.Clone(p.Tried)
-		p.Cut(l.end)
+		p.Cut(l.End)
 		g.isIncomplete = g.isIncomplete || p.Next != before.Next || !slices.Equal(p.Done, before.Done) || len(p.Tried) != len(before.Tried)
 		p.Copies = nil
 		for _, redriven := range before.Copies {
 			letters, isDue := s.copyAt(redriven.Place, topics)
 			if letters != nil {
-				redriven.Place = letters.place()
+				redriven.Place = letters.Place()
 				p.Copies = append(p.Copies, redriven)
 			}
 			g.isIncomplete = g.isIncomplete || letters == nil && isDue
@@ -178,8 +179,8 @@ func (s *trunklineSource) convertPositions(g *followedGroup, source, local []bac
 	}
 	for _, p := range local {
 		t := topics[p.Topic]
-		isCopy := t != nil && t.local.ID == p.TopicID
-		follows := isCopy && t.isFollowed() && int(p.Partition) < len(t.logs) && t.logs[p.Partition].isVerified
+		isCopy := t != nil && t.Local.ID == p.TopicID
+		follows := isCopy && isFollowed(t) && int(p.Partition) < len(t.Logs) && t.Logs[p.Partition].IsVerified
 		exists := isCopy || s.own.topics[p.TopicID] != nil
 		if exists && !follows && !slices.ContainsFunc(all, func(q backup.Position) bool { return q.Place == p.Place }) {
 			all = append(all, p)
@@ -189,7 +190,7 @@ func (s *trunklineSource) convertPositions(g *followedGroup, source, local []bac
 }
 
 // attachedID returns the id of the local topic that has the name and the history of an attached topic, or "".
-func (s *trunklineSource) attachedID(from *viewedTopic) string {
+func (s *standby) attachedID(from *viewedTopic) string {
 	for id, t := range s.own.topics {
 		if t.Attached && t.Name == from.Name && t.TierID == from.TierID && t.Plan.Partitions >= from.Plan.Partitions {
 			return id
@@ -199,31 +200,31 @@ func (s *trunklineSource) attachedID(from *viewedTopic) string {
 }
 
 // copyAt returns the copy of a source log if it follows in this check. isDue is also true if it will follow later.
-func (s *trunklineSource) copyAt(at backup.Place, topics map[string]*topic) (_ *copiedLog, isDue bool) {
+func (s *standby) copyAt(at backup.Place, topics map[string]*mirror.Topic) (_ *mirror.CopiedLog, isDue bool) {
 	t, from := topics[at.Topic], s.source.topics[at.TopicID]
-	if t == nil || t.source == nil || from == nil || t.source.id != s.source.sourceID(from) || t.isKept() {
+	if t == nil || t.Source == nil || from == nil || t.Source.ID != s.source.sourceID(from) || isKept(t) {
 		return nil, false
 	}
-	if !t.isFollowed() || at.Partition < 0 || int(at.Partition) >= len(t.logs) || !t.logs[at.Partition].isVerified {
+	if !isFollowed(t) || at.Partition < 0 || int(at.Partition) >= len(t.Logs) || !t.Logs[at.Partition].IsVerified {
 		return nil, true
 	}
-	return t.logs[at.Partition], true
+	return t.Logs[at.Partition], true
 }
 
 // sendGroup replaces the local group, unless it has this state.
-func (s *trunklineSource) sendGroup(ctx context.Context, g *followedGroup, topics map[string]*topic) error {
+func (s *standby) sendGroup(ctx context.Context, g *followedGroup, topics map[string]*mirror.Topic) error {
 	local := s.own.groups[g.Name]
-	if scope := scopeOf(g.Name, topics); g.Consumer != nil && !scope.isFollowed() {
+	if scope := scopeOf(g.Name, topics); g.Consumer != nil && !isFollowed(scope) {
 		g.isIncomplete = true
 		if local != nil && local.ID == g.ID && s.link.Role == switchover.Rejoining { // only the fence freezes it so far
-			return scope.err
+			return scope.Err
 		}
 		return nil
 	}
-	isPromoted := func(name string) bool { return topics[name].isPromoted() }
+	isPromoted := func(name string) bool { return topics[name].IsPromoted() }
 	isInPromoted := func(p backup.Position) bool { // also if the source has deleted the topic since
 		t := topics[p.Topic]
-		return t != nil && t.isPromoted() && !t.isKept()
+		return t != nil && t.IsPromoted() && !isKept(t)
 	}
 	if slices.ContainsFunc(g.topics, isPromoted) || slices.ContainsFunc(g.State.Positions, isInPromoted) { // its clients may have moved here
 		return s.sendOffsets(ctx, g, topics)
@@ -240,7 +241,7 @@ func (s *trunklineSource) sendGroup(ctx context.Context, g *followedGroup, topic
 		return nil
 	}
 	g.sent = sentGroup{}
-	err := s.target.step(ctx, mirroring.StepReplace, g.Replacement, nil)
+	err := s.target.Step(ctx, mirroring.StepReplace, g.Replacement, nil)
 	if isRefusal(err) {
 		g.obstacle = fmt.Sprintf("group %s is not copied: %v", g.Name, err)
 		return nil
@@ -263,7 +264,7 @@ func digestOf(g backup.ChangedGroup) [sha256.Size]byte {
 }
 
 // yieldName deletes a local group that only has the offsets which a mirror with kafka or nats has copied. Any other group stays.
-func (s *trunklineSource) yieldName(ctx context.Context, g *followedGroup, local *backup.ChangedGroup) (isFree bool, err error) {
+func (s *standby) yieldName(ctx context.Context, g *followedGroup, local *backup.ChangedGroup) (isFree bool, err error) {
 	if local.Mirror == "" {
 		err = s.deleteGroup(ctx, local.Name, local.ID, true)
 		if fault, _ := errors.AsType[*trunkline.ServerError](err); fault == nil || fault.Code != errcode.GroupActive {
@@ -275,16 +276,16 @@ func (s *trunklineSource) yieldName(ctx context.Context, g *followedGroup, local
 }
 
 // sendOffsets copies only the committed offsets, as the other sources do.
-func (s *trunklineSource) sendOffsets(ctx context.Context, g *followedGroup, topics map[string]*topic) error {
+func (s *standby) sendOffsets(ctx context.Context, g *followedGroup, topics map[string]*mirror.Topic) error {
 	offsets := g.Group
 	offsets.State = backup.State{Positions: slices.DeleteFunc(slices.Clone(g.State.Positions), func(p backup.Position) bool {
-		return !topics[p.Topic].isFollowed()
+		return !isFollowed(topics[p.Topic])
 	})}
 	if len(offsets.State.Positions) == 0 {
 		return nil
 	}
 	var kept []string
-	err := s.target.step(ctx, mirroring.StepGroups, mirroring.Groups{Groups: []backup.Group{offsets}}, &kept)
+	err := s.target.Step(ctx, mirroring.StepGroups, mirroring.Groups{Groups: []backup.Group{offsets}}, &kept)
 	if len(kept) > 0 {
 		g.obstacle = fmt.Sprintf("group %s keeps its local offsets, because it has been used here", g.Name)
 	}
@@ -292,24 +293,24 @@ func (s *trunklineSource) sendOffsets(ctx context.Context, g *followedGroup, top
 }
 
 // describe adds the outcome to the group's topics.
-func (g *followedGroup) describe(topics map[string]*topic) {
+func (g *followedGroup) describe(topics map[string]*mirror.Topic) {
 	for _, name := range g.topics {
 		t := topics[name]
-		if !t.isFollowed() {
+		if !isFollowed(t) {
 			continue
 		}
-		t.groups = append(t.groups, copiedGroup{g.Name, g.selectedAs})
+		t.Groups = append(t.Groups, mirror.CopiedGroup{LocalName: g.Name, SourceName: g.selectedAs})
 		if g.err != nil {
-			t.failGroups(fmt.Errorf("group %s: %w", g.Name, g.err))
+			t.FailGroups(fmt.Errorf("group %s: %w", g.Name, g.err))
 		}
 		if g.obstacle != "" {
-			t.warnings = append(t.warnings, g.obstacle)
+			t.Warnings = append(t.Warnings, g.obstacle)
 		}
 	}
 }
 
 // findLocalWorkers reports the local groups with a position in the copy of a queue, which would count after the promotion.
-func (s *trunklineSource) findLocalWorkers(topics map[string]*topic) {
+func (s *standby) findLocalWorkers(topics map[string]*mirror.Topic) {
 	for _, name := range slices.Sorted(maps.Keys(s.own.groups)) {
 		g := s.own.groups[name]
 		if found := s.source.groups[name]; g.Mirror == s.config.Name || found != nil {
@@ -317,7 +318,7 @@ func (s *trunklineSource) findLocalWorkers(topics map[string]*topic) {
 		}
 		isInQueue := func(p backup.Position) bool {
 			t := topics[p.Topic]
-			return t.isFollowed() && t.local.ID == p.TopicID && rulesOf(t).isQueue()
+			return isFollowed(t) && t.Local.ID == p.TopicID && s.sourceState(t).isQueue()
 		}
 		if i := slices.IndexFunc(g.State.Positions, isInQueue); i >= 0 {
 			text := fmt.Sprintf("the local group %s has offsets in the queue %s, so a promotion may delete jobs; delete it here with trunkline group rm",

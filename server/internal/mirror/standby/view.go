@@ -1,4 +1,4 @@
-package mirror
+package standby
 
 import (
 	"bytes"
@@ -14,8 +14,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
-// view is the state of a Trunkline cluster, as the results of BACKUP CHANGES add up to it. A mirror has one of its source, and
-// one of its own cluster.
+// view is the state of a Trunkline cluster, as the results of BACKUP CHANGES add up to it. The standby has a view of its
+// source, and one of its own cluster.
 type view struct {
 	backup.Changes // the last result, without its lists
 	parts          []string

@@ -1,4 +1,4 @@
-package mirror
+package standby
 
 import (
 	"context"
@@ -16,34 +16,36 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror"
 )
 
-// trunklineTopic is a topic of the source in one check.
-type trunklineTopic struct {
+// primaryTopic is a topic of the primary in one check. It implements mirror.TopicRules.
+type primaryTopic struct {
 	*viewedTopic
-	source *trunklineSource
+	source *standby
 	stream setting.Stream
 }
 
-// rulesOf needs a topic whose source has no error.
-func rulesOf(t *topic) *trunklineTopic { return t.source.rules.(*trunklineTopic) }
+// sourceState returns the primary's description of t. The last check must have found t at the primary.
+func (s *standby) sourceState(t *mirror.Topic) *primaryTopic { return s.described[t.Source] }
 
 var (
-	errRestored  = errStopped("the source topic was restored from a backup")
-	errRestoring = refusal{error: errors.New("it is being restored at the source; finish the restore, or delete the topic there")}
+	errRestored  = mirror.ErrStopped("the source topic was restored from a backup")
+	errRestoring = mirror.Refuse(errors.New("it is being restored at the source; finish the restore, or delete the topic there"))
 )
 
 func attachedNote(topic string) string {
 	return fmt.Sprintf("topic %s is attached at the source, and is not copied; attach it here with trunkline tier attach", topic)
 }
 
-func (s *trunklineSource) describe(ctx context.Context) (map[string]*sourceTopic, error) {
+func (s *standby) Describe(ctx context.Context) (map[string]*mirror.SourceTopic, error) {
 	if s.target == nil {
 		if err := s.pollForSurvey(ctx); err != nil {
 			return nil, err
 		}
 	}
-	all := make(map[string]*sourceTopic)
+	clear(s.described)
+	all := make(map[string]*mirror.SourceTopic)
 	local := s.own.byName()
 	for name, t := range s.source.byName() {
 		if s.isLeftOut(t) {
@@ -51,7 +53,7 @@ func (s *trunklineSource) describe(ctx context.Context) (map[string]*sourceTopic
 		}
 		d := s.describeTopic(t)
 		if own := local[name]; s.link.Role == switchover.Rejoining && own != nil && own.isFenced() {
-			d.err = errors.New("the local topic is being compared with it")
+			d.Err = errors.New("the local topic is being compared with it")
 		}
 		all[name] = d
 	}
@@ -60,8 +62,8 @@ func (s *trunklineSource) describe(ctx context.Context) (map[string]*sourceTopic
 			return nil, nil
 		}
 		var copies []mirroring.Copy
-		err := s.target.step(ctx, mirroring.StepList, s.config.Name, &copies)
-		promoted := make(map[string]*sourceTopic)
+		err := s.target.Step(ctx, mirroring.StepList, s.config.Name, &copies)
+		promoted := make(map[string]*mirror.SourceTopic)
 		for _, c := range copies {
 			if d := all[c.Name]; d != nil && !c.State.IsReadOnly() {
 				promoted[c.Name] = d
@@ -73,63 +75,64 @@ func (s *trunklineSource) describe(ctx context.Context) (map[string]*sourceTopic
 }
 
 // isLeftOut is also true for the source's kept copies, and for the copies that it has made of this cluster's topics.
-func (s *trunklineSource) isLeftOut(t *viewedTopic) bool {
+func (s *standby) isLeftOut(t *viewedTopic) bool {
 	isOwn := t.Copy.IsReadOnly && t.Copy.Cluster != "" && t.Copy.Cluster == s.own.Cluster.ID
 	return t.Attached || t.Copy.IsKept || isOwn || !s.config.Topics.Selects(t.Name)
 }
 
-func (s *trunklineSource) describeTopic(t *viewedTopic) *sourceTopic {
-	rules := &trunklineTopic{viewedTopic: t, source: s, stream: setting.ParseStream(t.Stream)}
-	d := &sourceTopic{id: s.source.sourceID(t), rules: rules, createsEarly: true, holdsStart: rules.stream.Exact != "", isFinal: s.source.Fence != 0}
-	d.isNotCopied = !s.link.Role.Follows()
+func (s *standby) describeTopic(t *viewedTopic) *mirror.SourceTopic {
+	rules := &primaryTopic{viewedTopic: t, source: s, stream: setting.ParseStream(t.Stream)}
+	d := &mirror.SourceTopic{ID: s.source.sourceID(t), Rules: rules, CreatesEarly: true, HoldsStart: rules.stream.Exact != "", IsFinal: s.source.Fence != 0}
+	s.described[d] = rules
+	d.IsNotCopied = !s.link.Role.Follows()
 	if t.WasRestored {
-		d.whyOther = errRestored
+		d.WhyOther = errRestored
 	}
 	set, err := setting.Parse(t.Settings)
 	switch {
 	case t.Error != "":
-		d.err = errors.New(t.Error)
+		d.Err = errors.New(t.Error)
 		return d
 	case t.IsRestoring:
-		d.err = errRestoring
+		d.Err = errRestoring
 		return d
 	case err != nil:
-		d.err = fmt.Errorf("%w; upgrade this cluster", err)
+		d.Err = fmt.Errorf("%w; upgrade this cluster", err)
 		return d
 	}
-	d.settings = setting.Defaults()
-	d.settings.Follow(set)
+	d.Settings = setting.Defaults()
+	d.Settings.Follow(set)
 	for id := range partition.ID(t.Plan.Partitions) {
 		l := t.log(id)
-		found := sourceLog{start: l.Start, firstLive: firstLive(l), end: l.Stable, withheld: l.End - l.Stable, epoch: int32(l.Epoch)}
-		found.hasLostStart = l.HasLostStart
+		found := mirror.SourceLog{Start: l.Start, FirstLive: firstLive(l), End: l.Stable, Withheld: l.End - l.Stable, Epoch: int32(l.Epoch)}
+		found.HasLostStart = l.HasLostStart
 		if l.Error != "" {
-			found.err = errors.New(l.Error)
+			found.Err = errors.New(l.Error)
 		}
-		if found.withheld > 0 {
-			d.whyWithheld = fmt.Sprintf("partition %d has an open transaction at offset %d in the source", id, l.Stable)
+		if found.Withheld > 0 {
+			d.WhyWithheld = fmt.Sprintf("partition %d has an open transaction at offset %d in the source", id, l.Stable)
 		}
-		d.logs = append(d.logs, found)
+		d.Logs = append(d.Logs, found)
 	}
 	return d
 }
 
-func (*trunklineTopic) continues(context.Context, *topic) (bool, error) { return false, nil }
+func (*primaryTopic) Continues(context.Context, *mirror.Topic) (bool, error) { return false, nil }
 
-// countsLosses is false for a stream that replaces or consumes its messages, and for a log that a restart empties.
-func (from *trunklineTopic) countsLosses(*topic) bool {
+// CountsLosses is false for a stream that replaces or consumes its messages, and for a log that a restart empties.
+func (from *primaryTopic) CountsLosses(*mirror.Topic) bool {
 	c := &from.stream.Config
 	return !from.isQueue() && c.PerSubject <= 0 && !c.Rollups && !c.Schedules && !from.isInMemory()
 }
 
-func (from *trunklineTopic) isQueue() bool {
+func (from *primaryTopic) isQueue() bool {
 	return from.stream.Config.Retention != "" && from.stream.Config.Retention != "limits"
 }
 
 func (t *viewedTopic) isInMemory() bool { return t.Storage == "memory" }
 
-func (from *trunklineTopic) configure(ctx context.Context, t *topic, change *mirroring.Topic) error {
-	exact, err := t.nextExactness(ctx, from.stream.Exact != "")
+func (from *primaryTopic) Configure(ctx context.Context, t *mirror.Topic, change *mirroring.Topic) error {
+	exact, err := t.NextExactness(ctx, from.stream.Exact != "")
 	if err != nil {
 		return err
 	}
@@ -141,7 +144,7 @@ func (from *trunklineTopic) configure(ctx context.Context, t *topic, change *mir
 	change.State.Partitioner = from.Plan.By()
 	change.State.IsTracked = from.source.source.Cluster.TracksTopics
 	change.State.OddKeys = false
-	if t.local.ID != "" && len(from.described) < int(from.Plan.Partitions) && (exact != "" || from.Bridging.Imports() != nil) {
+	if t.Local.ID != "" && len(from.described) < int(from.Plan.Partitions) && (exact != "" || from.Bridging.Imports() != nil) {
 		return nil // the copy keeps what it knows about the offline log
 	}
 	change.Details = from.details()
@@ -166,7 +169,7 @@ func withExactness(stream json.RawMessage, exact setting.Exactness) (json.RawMes
 }
 
 // details returns mirroring.Topic.Details, without the positions of imports.
-func (from *trunklineTopic) details() *backup.Topic {
+func (from *primaryTopic) details() *backup.Topic {
 	s := from.source
 	d := &backup.Topic{Name: from.Name, Storage: from.Storage, Plan: from.Plan, Seal: from.Seal, Sample: from.Sample}
 	for id := range partition.ID(from.Plan.Partitions) {
@@ -191,7 +194,7 @@ func (from *trunklineTopic) details() *backup.Topic {
 }
 
 // addPositions gives the imports their positions, which count in the partitions whose copied batches have none.
-func (from *trunklineTopic) addPositions(state bridging.Topic) {
+func (from *primaryTopic) addPositions(state bridging.Topic) {
 	for _, f := range state.Flows {
 		if f.Import == nil {
 			continue

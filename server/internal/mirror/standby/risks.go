@@ -1,4 +1,4 @@
-package mirror
+package standby
 
 import (
 	"fmt"
@@ -13,10 +13,11 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror"
 )
 
 // describeRisks adds what would cause an outage or a loss in a switchover, although the copies are complete.
-func (s *trunklineSource) describeRisks(into *answer.Standby) {
+func (s *standby) describeRisks(into *answer.Standby) {
 	if into.IsPartial {
 		return
 	}
@@ -34,7 +35,7 @@ func (s *trunklineSource) describeRisks(into *answer.Standby) {
 }
 
 // ownerRisks describes the users of the source that own something, and that this cluster will not get.
-func (s *trunklineSource) ownerRisks() (all []backup.Risk) {
+func (s *standby) ownerRisks() (all []backup.Risk) {
 	var owned map[string][]string // most checks do not need it
 	for _, u := range s.source.users.Users() {
 		local := s.own.users.User(u.Name)
@@ -51,7 +52,7 @@ func (s *trunklineSource) ownerRisks() (all []backup.Risk) {
 			owned = s.source.ownedByReference()
 		}
 		if things := owned[u.Reference()]; things != nil {
-			what := fmt.Sprintf("user %s is not copied, so the work that it owns would stop: %s; %s", u.Name, listNames(things), remedy)
+			what := fmt.Sprintf("user %s is not copied, so the work that it owns would stop: %s; %s", u.Name, mirror.ListNames(things), remedy)
 			all = append(all, backup.Risk{What: what})
 		}
 	}
@@ -89,7 +90,7 @@ func (v *view) ownedByReference() map[string][]string {
 }
 
 // describeFollowing reports the problems of a source that is a standby, of this cluster or of a third cluster.
-func (s *trunklineSource) describeFollowing(report *mirroring.Report) {
+func (s *standby) describeFollowing(report *mirroring.Report) {
 	for _, f := range s.source.Cluster.Following {
 		switch isOwn := f.Source == s.own.Cluster.ID; {
 		case isOwn && f.NeedsAdmin:

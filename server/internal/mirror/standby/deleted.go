@@ -1,4 +1,4 @@
-package mirror
+package standby
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror"
 )
 
 // presence is the state of the source topic of a copy.
@@ -19,35 +20,33 @@ const (
 	topicLost                    // the source has gone back in time
 )
 
-const errMissing = stopError("the source lacks the topic, and has no record of its deletion, so this may be the only copy of its records")
-
 // followTopicDeletions marks the copies of deleted topics, and lets new source topics take their names.
-func (s *trunklineSource) followTopicDeletions(ctx context.Context, topics []*topic) error {
+func (s *standby) followTopicDeletions(ctx context.Context, topics []*mirror.Topic) error {
 	if !s.isFollowing() {
 		return nil
 	}
 	for _, t := range topics {
-		if !t.local.State.IsReadOnly() {
+		if !t.Local.State.IsReadOnly() {
 			continue
 		}
 		found, err := s.findSource(ctx, t)
 		if err != nil {
-			return fmt.Errorf("ask whether topic %s was deleted: %w", t.local.Name, err)
+			return fmt.Errorf("ask whether topic %s was deleted: %w", t.Local.Name, err)
 		}
 		if found == topicLost {
-			return s.stop(ctx, fmt.Sprintf("the source lacks topic %s, and has not deleted it", t.local.Name))
+			return s.stop(ctx, fmt.Sprintf("the source lacks topic %s, and has not deleted it", t.Local.Name))
 		}
-		t.isMissing = found == topicMissing
-		state := t.local.State
+		t.IsMissing = found == topicMissing
+		state := t.Local.State
 		state.IsDeleted = found == topicDeleted
-		if state.IsDeleted != t.local.State.IsDeleted {
-			if err := t.store(ctx, state); err != nil {
-				t.warnings = append(t.warnings, "its deletion is not stored yet: "+err.Error())
+		if state.IsDeleted != t.Local.State.IsDeleted {
+			if err := t.Store(ctx, state); err != nil {
+				t.Warnings = append(t.Warnings, "its deletion is not stored yet: "+err.Error())
 			}
 		}
-		if t.local.State.YieldsName() && t.source.isOther(&t.local) { // the creation of the new copy renames the kept one
-			successor := topic{target: t.target, isSelected: t.isSelected}
-			successor.beginCheck(mirroring.Copy{Name: t.local.Name}, t.source, t.checked)
+		if t.Local.State.YieldsName() && t.Source.IsOther(&t.Local) { // the creation of the new copy renames the kept one
+			successor := mirror.Topic{Target: t.Target, IsSelected: t.IsSelected}
+			successor.BeginCheck(mirroring.Copy{Name: t.Local.Name}, t.Source, t.Checked)
 			*t = successor
 		}
 	}
@@ -55,8 +54,8 @@ func (s *trunklineSource) followTopicDeletions(ctx context.Context, topics []*to
 }
 
 // findSource asks the source only about a topic that has vanished from its view.
-func (s *trunklineSource) findSource(ctx context.Context, t *topic) (presence, error) {
-	state := &t.local.State
+func (s *standby) findSource(ctx context.Context, t *mirror.Topic) (presence, error) {
+	state := &t.Local.State
 	id, isFromSource := strings.CutPrefix(state.Source, s.source.Cluster.ID+"/")
 	switch from := s.source.topics[id]; {
 	case from != nil && !from.Copy.IsKept:
@@ -68,7 +67,7 @@ func (s *trunklineSource) findSource(ctx context.Context, t *topic) (presence, e
 	case !s.source.Cluster.TracksTopics: // the mark is removed if the topic appears again
 		return topicDeleted, nil
 	}
-	d, err := s.askAboutDeletion(ctx, backup.DeletedTopic, t.local.Name, id)
+	d, err := s.askAboutDeletion(ctx, backup.DeletedTopic, t.Local.Name, id)
 	return presenceOf(d, state.IsTracked, s.link.SeenMilli), err
 }
 
@@ -85,7 +84,7 @@ func presenceOf(d backup.Deletion, isTracked bool, seenMilli int64) presence {
 	return topicMissing
 }
 
-func (s *trunklineSource) askAboutDeletion(ctx context.Context, kind, name, id string) (d backup.Deletion, _ error) {
+func (s *standby) askAboutDeletion(ctx context.Context, kind, name, id string) (d backup.Deletion, _ error) {
 	err := command(s.conns.command).ask(ctx, fmt.Sprintf("BACKUP DELETED %s %s %s", kind, name, id), &d)
 	return d, err
 }

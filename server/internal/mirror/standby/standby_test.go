@@ -1,7 +1,6 @@
-package mirror
+package standby
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"testing"
@@ -12,9 +11,13 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/restorelog"
 	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/plugins/bridge/nats"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror/mirrortest"
 )
 
 // viewedLog returns the topic t with one log.
@@ -32,16 +35,22 @@ func logOf(start, end record.Offset, removed ...record.Offset) backup.ChangedLog
 	return l
 }
 
-// newStandby returns the source of a standby, and the only log of its copy, which ends at end.
-func newStandby(found backup.ChangedLog, end record.Offset) (*trunklineSource, *copiedLog, *fakeServer) {
-	l, server := newCopy(sourceLog{}, end)
-	s := newTrunklineSource(&bridge.Mirror{Name: "m", Trunkline: "source:1"}, nil, nil)
-	s.target = l.topic.target
+// newTestStandby returns the source of a standby, and the only log of its copy, which ends at end.
+func newTestStandby(found backup.ChangedLog, end record.Offset) (*standby, *mirror.CopiedLog, *mirrortest.Server) {
+	server := &mirrortest.Server{Tail: mirroring.Tail{End: end, Last: end - 1}}
+	copied := &mirror.Topic{Target: mirror.NewTarget(nats.Session{}, 0), IsSelected: true, Checked: time.Now()}
+	copied.Target.Fake = server.Send
+	copied.Local = mirroring.Copy{Name: "t", ID: "copy", Partitions: 1, WriteBytes: 1 << 20, WriteOffsets: 1 << 20}
+	copied.Local.State = mirroring.State{Mirror: "m", Source: "source"}
+	l := &mirror.CopiedLog{Topic: copied, End: end, IsVerified: true}
+	copied.Logs = []*mirror.CopiedLog{l}
+	s := newStandby(&bridge.Mirror{Name: "m", Trunkline: "source:1"}, nil, nil)
+	s.target = l.Topic.Target
 	s.link.Role = switchover.Standby
 	s.own.Cluster.ID = "own"
 	s.source.Cluster.ID = "source"
 	s.source.topics = map[string]*viewedTopic{"id": viewedLog(found)}
-	l.topic.source = s.describeTopic(s.source.topics["id"])
+	l.Topic.Source = s.describeTopic(s.source.topics["id"])
 	return s, l, server
 }
 
@@ -54,7 +63,7 @@ func TestViewAddsUpChanges(t *testing.T) {
 		next backup.Changes
 		want string
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"nothing":           {backup.Changes{}, "1 groups, 1 users, log 5 "},
 		"a changed topic":   {backup.Changes{Topics: topic}, "1 groups, 1 users, log 5 "},
 		"an offline log":    {backup.Changes{Logs: []backup.ChangedLog{{TopicID: "id", Error: "offline"}}}, "1 groups, 1 users, log 5 offline"},
@@ -64,7 +73,7 @@ func TestViewAddsUpChanges(t *testing.T) {
 		"a newer user":      {backup.Changes{Users: []json.RawMessage{[]byte(`{"name":"u","expires":1}`)}}, "an error"},
 	}, func(t *testing.T, r row) {
 		var v view
-		expect(t, "the first result", v.apply(first), nil)
+		mirrortest.Expect(t, "the first result", v.apply(first), nil)
 		err := v.apply(r.next)
 		got := fmt.Sprintf("%d groups, %d users", len(v.groups), len(v.users.Users()))
 		if found := v.topics["id"]; found != nil {
@@ -73,7 +82,7 @@ func TestViewAddsUpChanges(t *testing.T) {
 		if err != nil {
 			got = "an error"
 		}
-		expect(t, "the view", got, r.want)
+		mirrortest.Expect(t, "the view", got, r.want)
 	})
 }
 
@@ -87,7 +96,7 @@ func TestFormerPrimaryKeepsOnlyLogsThatContinue(t *testing.T) {
 		isUnrelated bool
 		want        string // the offsets that only the former primary may have, and whether there is a further cause
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"equal":                           {logOf(0, 10), logOf(0, 10), false, ""},
 		"the new primary has grown":       {logOf(2, 10, 5), logOf(4, 20, 5, 7), false, ""},
 		"a truncation before":             {cut(logOf(0, 10), 3, 4), cut(logOf(0, 10), 7, 4), false, ""},
@@ -105,7 +114,7 @@ func TestFormerPrimaryKeepsOnlyLogsThatContinue(t *testing.T) {
 		"another topic, which is empty":   {logOf(0, 0), logOf(0, 10), true, ""},
 	}, func(t *testing.T, r row) {
 		c := &comparison{own: viewedLog(r.own), source: viewedLog(r.source)}
-		c.source.Copy.Handover = &backup.Handover{Source: "own", Ends: offsets{10}, Epochs: []int32{7}, SourceEpochs: []int32{3}}
+		c.source.Copy.Handover = &backup.Handover{Source: "own", Ends: []record.Offset{10}, Epochs: []int32{7}, SourceEpochs: []int32{3}}
 		if r.isUnrelated {
 			c.source.Copy.Handover.Source = "other"
 		}
@@ -115,13 +124,13 @@ func TestFormerPrimaryKeepsOnlyLogsThatContinue(t *testing.T) {
 		for _, d := range c.found() {
 			got = fmt.Sprintf("%d-%d %t", d.From, d.To, d.Cause != "")
 		}
-		expect(t, "the difference", got, r.want)
+		mirrortest.Expect(t, "the difference", got, r.want)
 	})
 }
 
 func TestPartitionThatBothClustersHaveAddedDiffersEvenIfItIsTrimmed(t *testing.T) {
-	c := &comparison{own: viewedLog(logOf(5, 5)), source: viewedLog(logOf(0, 9)), handover: backup.Handover{Ends: offsets{}}}
-	expect(t, "the cause", c.compareLog(0).Cause, "the former primary has got further records, and has deleted them")
+	c := &comparison{own: viewedLog(logOf(5, 5)), source: viewedLog(logOf(0, 9)), handover: backup.Handover{Ends: []record.Offset{}}}
+	mirrortest.Expect(t, "the cause", c.compareLog(0).Cause, "the former primary has got further records, and has deleted them")
 }
 
 func TestOffsetsInAnAttachedTopicFollowOrAreReported(t *testing.T) {
@@ -129,12 +138,12 @@ func TestOffsetsInAnAttachedTopicFollowOrAreReported(t *testing.T) {
 		localTier string // empty: the topic is not attached here
 		want      string
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"the same history": {"h", "[{local 7}] false"},
 		"another history":  {"other", "[{local 2}] true"},
 		"not attached":     {"", "[] true"},
 	}, func(t *testing.T, r row) {
-		s, l, _ := newStandby(logOf(0, 0), 0)
+		s, l, _ := newTestStandby(logOf(0, 0), 0)
 		attached := func(tier string) *viewedTopic {
 			return &viewedTopic{ChangedTopic: backup.ChangedTopic{Topic: backup.Topic{Name: "old", TierID: tier, Attached: true}}}
 		}
@@ -147,29 +156,29 @@ func TestOffsetsInAnAttachedTopicFollowOrAreReported(t *testing.T) {
 		}
 		var g followedGroup
 		got := []any{}
-		for _, p := range s.convertPositions(&g, at("theirs", 7), at("local", 2), map[string]*topic{"t": l.topic}) {
+		for _, p := range s.convertPositions(&g, at("theirs", 7), at("local", 2), map[string]*mirror.Topic{"t": l.Topic}) {
 			got = append(got, fmt.Sprintf("{%s %d}", p.TopicID, p.Next))
 		}
-		expect(t, "the positions and the warning", fmt.Sprint(got, g.warning != ""), r.want)
+		mirrortest.Expect(t, "the positions and the warning", fmt.Sprint(got, g.warning != ""), r.want)
 	})
 }
 
 func TestLaterHandoverCountsWhicheverClusterHasIt(t *testing.T) {
 	c := &comparison{own: viewedLog(logOf(0, 20)), source: viewedLog(logOf(0, 20))}
-	c.source.Copy.Handover = &backup.Handover{Source: "own", Ends: offsets{10}, Epochs: []int32{1}, SourceEpochs: []int32{2}}
-	c.own.Copy.Handover = &backup.Handover{Source: "source", Ends: offsets{20}, Epochs: []int32{3}, SourceEpochs: []int32{4}}
+	c.source.Copy.Handover = &backup.Handover{Source: "own", Ends: []record.Offset{10}, Epochs: []int32{1}, SourceEpochs: []int32{2}}
+	c.own.Copy.Handover = &backup.Handover{Source: "source", Ends: []record.Offset{20}, Epochs: []int32{3}, SourceEpochs: []int32{4}}
 	h := chooseHandover(c, "own", "source")
-	expect(t, "the ends and the epochs", []any{h.Ends, h.Epochs, h.SourceEpochs}, "[[20] [4] [3]]")
+	mirrortest.Expect(t, "the ends and the epochs", []any{h.Ends, h.Epochs, h.SourceEpochs}, "[[20] [4] [3]]")
 }
 
 func TestRemovalsWaitForTheRecordsThatHaveCausedThem(t *testing.T) {
-	s, l, server := newStandby(logOf(1, 10, 3), 5)
+	s, l, server := newTestStandby(logOf(1, 10, 3), 5)
 	follow := func(found backup.ChangedLog, end record.Offset, want string) {
 		t.Helper()
 		s.source.topics["id"].logs[0] = &found
-		l.end = end
-		expect(t, "the error", followRemovals(t.Context(), l), nil)
-		expect(t, "the last removal", fmt.Sprint(server.start, server.removed), want)
+		l.End = end
+		mirrortest.Expect(t, "the error", s.followRemovals(t.Context(), l), nil)
+		mirrortest.Expect(t, "the last removal", fmt.Sprint(server.Start, server.Removed), want)
 	}
 	follow(logOf(1, 10, 3), 5, "0 []")
 	follow(logOf(2, 20, 3, 8), 10, "1 [{3 4}]")
@@ -192,44 +201,44 @@ func TestRemovedAndAbortedRecordsBecomeGaps(t *testing.T) {
 		batches []record.Batch
 		want    string
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"plain":                 {logOf(0, 4), 0, []record.Batch{batch(0, 2), batch(2, 2)}, "data 0-2, data 2-4"},
 		"removed":               {logOf(0, 4, 0, 2), 0, []record.Batch{batch(0, 1), batch(1, 3)}, "gap 0-1, data 1-4"},
 		"aborted":               {logOf(0, 4), 0, []record.Batch{record.Emptied(0, 3, 0), batch(3, 1)}, "gap 0-3, data 3-4"},
 		"a gap at the end":      {logOf(0, 4), 2, nil, "gap 2-4"},
 		"a partly copied batch": {logOf(0, 3), 2, []record.Batch{batch(0, 3)}, "data 2-3"},
 	}, func(t *testing.T, r row) {
-		s, l, server := newStandby(r.found, r.end)
-		err := s.target.write(t.Context(), l, func(w *restorelog.Writer) error { return l.addBatches(t.Context(), w, r.batches, r.found.End) })
-		expect(t, "the error", err, nil)
-		expect(t, "the batches", server.batches(), r.want)
+		s, l, server := newTestStandby(r.found, r.end)
+		err := s.target.Write(t.Context(), l, func(w *restorelog.Writer) error { return s.addBatches(t.Context(), l, w, r.batches, r.found.End) })
+		mirrortest.Expect(t, "the error", err, nil)
+		mirrortest.Expect(t, "the batches", server.Batches(), r.want)
 	})
 }
 
 func TestGroupIsCutAtTheEndOfItsCopy(t *testing.T) {
 	type row struct {
-		change func(*copiedLog)
+		change func(*mirror.CopiedLog)
 		want   string
 	}
-	runRows(t, map[string]row{
-		"complete":   {func(l *copiedLog) { l.end = 10 }, "[copy 4 [[6 9]]] false"},
-		"lagging":    {func(l *copiedLog) { l.end = 7 }, "[copy 4 [[6 7]]] true"},
-		"far behind": {func(l *copiedLog) { l.end = 2 }, "[copy 2 []] true"},
-		"offline":    {func(l *copiedLog) { l.isVerified = false }, "[copy 1 []] true"},
-		"stopped":    {func(l *copiedLog) { l.topic.err = errRecreated }, "[copy 1 []] false"},
+	mirrortest.RunRows(t, map[string]row{
+		"complete":   {func(l *mirror.CopiedLog) { l.End = 10 }, "[copy 4 [[6 9]]] false"},
+		"lagging":    {func(l *mirror.CopiedLog) { l.End = 7 }, "[copy 4 [[6 7]]] true"},
+		"far behind": {func(l *mirror.CopiedLog) { l.End = 2 }, "[copy 2 []] true"},
+		"offline":    {func(l *mirror.CopiedLog) { l.IsVerified = false }, "[copy 1 []] true"},
+		"stopped":    {func(l *mirror.CopiedLog) { l.Topic.Err = errRestored }, "[copy 1 []] false"},
 	}, func(t *testing.T, r row) {
-		s, l, _ := newStandby(logOf(0, 10), 10)
+		s, l, _ := newTestStandby(logOf(0, 10), 10)
 		r.change(l)
 		group := func(p backup.Position) *backup.ChangedGroup {
 			return &backup.ChangedGroup{ID: "g", Group: backup.Group{Name: "g", Owner: "bob", State: backup.State{Positions: []backup.Position{p}}}}
 		}
-		s.own.groups = map[string]*backup.ChangedGroup{"g": group(backup.Position{Place: l.place(), Next: 1})}
+		s.own.groups = map[string]*backup.ChangedGroup{"g": group(backup.Position{Place: l.Place(), Next: 1})}
 		from := group(backup.Position{Place: backup.Place{Topic: "t", TopicID: "id"}, Next: 4, Done: [][2]record.Offset{{6, 9}}})
-		g := s.convertGroup(from, map[string]*topic{"t": l.topic})
+		g := s.convertGroup(from, map[string]*mirror.Topic{"t": l.Topic})
 		p := g.State.Positions[0]
-		expect(t, "the position", fmt.Sprint([]any{p.TopicID, p.Next, p.Done}, " ", g.isIncomplete), r.want)
-		expect(t, "the owner", g.Owner, "bob#source")
-		expect(t, "the source's state", from.State.Positions[0].Done, "[[6 9]]")
+		mirrortest.Expect(t, "the position", fmt.Sprint([]any{p.TopicID, p.Next, p.Done}, " ", g.isIncomplete), r.want)
+		mirrortest.Expect(t, "the owner", g.Owner, "bob#source")
+		mirrortest.Expect(t, "the source's state", from.State.Positions[0].Done, "[[6 9]]")
 	})
 }
 
@@ -241,7 +250,7 @@ func TestUsersFollowInASafeOrder(t *testing.T) {
 		refused     string
 		want        string
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"rules for all, and then administrators": {source: []*access.User{{Name: "a"}, {Name: "root", Admin: true}, denial}, want: "[* root a] 0"},
 		"no user without the rules for all":      {source: []*access.User{{Name: "a"}, denial}, refused: "*", want: "[*] 0"},
 		"a local user of that name":              {source: []*access.User{{Name: "a"}}, own: []*access.User{{Name: "a"}}, want: "[] 1"},
@@ -257,15 +266,15 @@ func TestUsersFollowInASafeOrder(t *testing.T) {
 		},
 		"no deletion without a record": {source: []*access.User{{Name: "z"}}, own: []*access.User{{Name: "a", ID: "a#1", Mirror: "m"}}, want: "[z] 0"},
 	}, func(t *testing.T, r row) {
-		s, _, _ := newStandby(logOf(0, 0), 0)
+		s, _, _ := newTestStandby(logOf(0, 0), 0)
 		s.source.users = access.NewSet(r.source...)
 		s.own.users = access.NewSet(r.own...)
 		changed := []string{}
-		s.target.send = func(_ context.Context, _ *connection, _ string, body []byte) ([]byte, error) {
+		s.target.Fake = func(_ string, body []byte) ([]byte, error) {
 			var change struct{ Name string }
 			err := json.Unmarshal(body, &change)
 			if changed = append(changed, change.Name); change.Name == r.refused {
-				return nil, errInjected
+				return nil, mirrortest.ErrInjected
 			}
 			return nil, err
 		}
@@ -274,7 +283,7 @@ func TestUsersFollowInASafeOrder(t *testing.T) {
 			v.isDeleted = v.name == r.deleted
 		}
 		s.followUsers(t.Context(), missing)
-		expect(t, "the changes and the warnings", fmt.Sprint(changed, len(s.state.warnings)), r.want)
+		mirrortest.Expect(t, "the changes and the warnings", fmt.Sprint(changed, len(s.state.warnings)), r.want)
 	})
 }
 
@@ -284,7 +293,7 @@ func TestStandbyStopsForAnotherOrARecoveredSource(t *testing.T) {
 		link      switchover.Link
 		isStopped bool
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"the same":        {switchover.Link{State: standby, Peer: "source"}, false},
 		"resumed":         {switchover.Link{State: standby}, false},
 		"another cluster": {switchover.Link{State: standby, Peer: "other"}, true},
@@ -292,9 +301,9 @@ func TestStandbyStopsForAnotherOrARecoveredSource(t *testing.T) {
 		"stored evidence": {switchover.Link{State: standby, Peer: "source", Stopped: "lost"}, true},
 		"a new standby":   {switchover.Link{State: switchover.State{Role: switchover.Primary}, Peer: "other"}, false},
 	}, func(t *testing.T, r row) {
-		s, _, _ := newStandby(logOf(0, 0), 0)
+		s, _, _ := newTestStandby(logOf(0, 0), 0)
 		s.link = r.link
-		expect(t, "stopped", s.whyStopped() != "", r.isStopped)
+		mirrortest.Expect(t, "stopped", s.whyStopped() != "", r.isStopped)
 	})
 }
 
@@ -304,7 +313,7 @@ func TestSwitchoverWaitsForACopyThatIsFarBehind(t *testing.T) {
 		age   time.Duration
 		isFar bool
 	}
-	runRows(t, map[string]row{
+	mirrortest.RunRows(t, map[string]row{
 		"complete":    {100, time.Hour, false},
 		"a short lag": {99, time.Second, false},
 		"old records": {99, time.Minute, true},
@@ -312,14 +321,14 @@ func TestSwitchoverWaitsForACopyThatIsFarBehind(t *testing.T) {
 	}, func(t *testing.T, r row) {
 		found := logOf(0, 100)
 		found.Bytes = 100 << 20
-		_, l, _ := newStandby(found, r.end)
-		l.tombstones.synced = l.topic.checked.Add(-r.age)
-		expect(t, "far behind", isFarBehind([]*topic{l.topic}), r.isFar)
+		s, l, _ := newTestStandby(found, r.end)
+		l.Tombstones.Synced = l.Topic.Checked.Add(-r.age)
+		mirrortest.Expect(t, "far behind", s.isFarBehind([]*mirror.Topic{l.Topic}), r.isFar)
 	})
 }
 
 func TestCheckThatSkipsTheGroupsKeepsTheTimeOfTheirCopy(t *testing.T) {
-	s, _, _ := newStandby(logOf(0, 0), 0)
+	s, _, _ := newTestStandby(logOf(0, 0), 0)
 	earlier := time.Now().Add(-time.Minute)
 	s.followState(t.Context(), nil, earlier)
 	s.state.dueAt = time.Now().Add(time.Hour)
@@ -336,6 +345,6 @@ func TestCheckThatSkipsTheGroupsKeepsTheTimeOfTheirCopy(t *testing.T) {
 }
 
 func TestTroubledBrokerIsTriedLast(t *testing.T) {
-	expect(t, "the addresses", orderAddresses([]string{"a"}, []string{"b", "a", "c"}, ""), "[a b c]")
-	expect(t, "the addresses", orderAddresses([]string{"a"}, []string{"b", "a", "c"}, "a"), "[b c a]")
+	mirrortest.Expect(t, "the addresses", orderAddresses([]string{"a"}, []string{"b", "a", "c"}, ""), "[a b c]")
+	mirrortest.Expect(t, "the addresses", orderAddresses([]string{"a"}, []string{"b", "a", "c"}, "a"), "[b c a]")
 }

@@ -1,4 +1,4 @@
-package mirror
+package standby
 
 import (
 	"cmp"
@@ -17,13 +17,14 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror"
 )
 
 // handoverState is the outcome of the last comparison of a former primary with the new one.
 type handoverState struct {
 	isComplete  bool // each topic has become a copy
 	pending     []string
-	differences []answer.Difference // of the topics that are no copies yet
+	differences []answer.Difference // only for topics that are no copies yet
 }
 
 // isFenced reports whether a local topic accepts writes unless its cluster is fenced.
@@ -40,7 +41,7 @@ type comparison struct {
 
 // compareWithPrimary finds the records that only this cluster has. In the role Rejoining, it turns each topic into a copy,
 // which is stopped if it has such records.
-func (s *trunklineSource) compareWithPrimary(ctx context.Context) error {
+func (s *standby) compareWithPrimary(ctx context.Context) error {
 	s.handover = handoverState{}
 	isRejoining := s.link.Role == switchover.Rejoining
 	switch {
@@ -56,7 +57,7 @@ func (s *trunklineSource) compareWithPrimary(ctx context.Context) error {
 	}
 	all := s.pairTopics()
 	s.compareLogs(ctx, all, isRejoining)
-	each(all, func(c *comparison) {
+	mirror.Each(all, func(c *comparison) {
 		if isRejoining && errors.Join(c.errs...) == nil {
 			c.errs[0] = s.adopt(ctx, c)
 		}
@@ -72,7 +73,7 @@ func (s *trunklineSource) compareWithPrimary(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (s *trunklineSource) pairTopics() (all []*comparison) {
+func (s *standby) pairTopics() (all []*comparison) {
 	own, source := s.own.byName(), s.source.byName()
 	for _, name := range slices.Sorted(maps.Keys(own)) {
 		if !own[name].isFenced() {
@@ -107,7 +108,7 @@ func chooseHandover(c *comparison, ownID, sourceID string) (chosen backup.Handov
 }
 
 // compareLogs also compares the last common records if the topics are to become copies.
-func (s *trunklineSource) compareLogs(ctx context.Context, all []*comparison, comparesRecords bool) {
+func (s *standby) compareLogs(ctx context.Context, all []*comparison, comparesRecords bool) {
 	var tasks errgroup.Group
 	tasks.SetLimit(logsAtOnce)
 	for _, c := range all {
@@ -218,7 +219,7 @@ func deleted(l *backup.ChangedLog, end record.Offset) (all offsetrange.List) {
 }
 
 // compareLastRecords finds a cluster that has returned from a snapshot, and has reached the handover's offset again.
-func (s *trunklineSource) compareLastRecords(ctx context.Context, c *comparison, id partition.ID) error {
+func (s *standby) compareLastRecords(ctx context.Context, c *comparison, id partition.ID) error {
 	d := &c.differences[id]
 	start := max(c.own.log(id).Start, c.source.log(id).Start)
 	if d.From <= start {
@@ -246,10 +247,10 @@ func (c *comparison) found() (all []answer.PartitionDifference) {
 	return all
 }
 
-var errDiffers = errStopped("it differs between the clusters since the source was promoted, and trunkline mirror info lists the differences")
+var errDiffers = mirror.ErrStopped("it differs between the clusters since the source was promoted, and trunkline mirror info lists the differences")
 
 // adopt turns a local topic into a copy.
-func (s *trunklineSource) adopt(ctx context.Context, c *comparison) error {
+func (s *standby) adopt(ctx context.Context, c *comparison) error {
 	state := mirroring.State{Mirror: s.config.Name, Cluster: s.source.Cluster.ID, SyncedMilli: c.handover.Milli, Differences: c.found()}
 	if c.source != nil {
 		state.Source = s.source.sourceID(c.source)
@@ -262,7 +263,7 @@ func (s *trunklineSource) adopt(ctx context.Context, c *comparison) error {
 		}
 	}
 	change := mirroring.Topic{Name: c.own.Name, ID: c.own.ID, Partitions: c.own.Plan.Partitions, State: state, Adopts: true}
-	err := s.target.step(ctx, mirroring.StepTopic, change, nil)
+	err := s.target.Step(ctx, mirroring.StepTopic, change, nil)
 	if err == nil { // before the view has it
 		c.own.Copy = state.Describe()
 	}

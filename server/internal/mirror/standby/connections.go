@@ -1,4 +1,4 @@
-package mirror
+package standby
 
 import (
 	"cmp"
@@ -22,8 +22,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge/nats"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/protocol/record/codec"
-	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror"
 )
 
 const (
@@ -45,15 +44,15 @@ type connections struct {
 	failure atomic.Pointer[error] // of the first connection that has ended
 }
 
-// dialTrunkline tries the configured addresses, and then the others. It tries the address avoided last.
-func dialTrunkline(ctx context.Context, c *bridge.Mirror, dialer nats.Dialer, others []string, avoided string) (*connections, error) {
+// dialPrimary tries the configured addresses, and then the others. It tries the address avoided last.
+func dialPrimary(ctx context.Context, c *bridge.Mirror, dialer nats.Dialer, others []string, avoided string) (*connections, error) {
 	options, err := loginOptions(c)
 	if err != nil {
 		return nil, err
 	}
 	options = append(options, trunkline.WithoutRetry(), trunkline.WithDialer(dialer.DialContext),
 		trunkline.WithName("mirror "+c.Name), trunkline.WithPingInterval(sourcePing))
-	ctx, cancel := context.WithTimeout(ctx, 2*sourceTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*mirror.SourceTimeout)
 	defer cancel()
 	all := new(connections)
 	all.main, err = trunkline.Dial(ctx, strings.Join(orderAddresses(c.Brokers(), others, avoided), ","), options...)
@@ -184,26 +183,9 @@ func (send command) recordSum(ctx context.Context, topicID string, id partition.
 	if err != nil {
 		return 0, false, err
 	}
-	b, _, err := cutBatch(data)
+	b, _, err := mirror.CutBatch(data)
 	if b == nil {
 		return 0, false, err
 	}
-	return sumAt(b, at)
-}
-
-// sumAt returns mirroring.Sum of the record at an offset, if the batch has it.
-func sumAt(b record.Batch, at record.Offset) (sum uint32, found bool, _ error) {
-	if err := b.Check(); err != nil {
-		return 0, false, err
-	}
-	var reader codec.Reader
-	reader.Reset(b, record.BatchBytesMax)
-	defer reader.Close()
-	var r record.Record
-	for off, ok := reader.Next(&r); ok; off, ok = reader.Next(&r) {
-		if off == at {
-			return mirroring.Sum(&r), true, nil
-		}
-	}
-	return 0, false, reader.Err()
+	return mirror.SumAt(b, at)
 }

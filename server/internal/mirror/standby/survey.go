@@ -1,4 +1,4 @@
-package mirror
+package standby
 
 import (
 	"context"
@@ -11,10 +11,11 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror"
 )
 
 // pollForSurvey reads both clusters once. The mirror's own server need not run.
-func (s *trunklineSource) pollForSurvey(ctx context.Context) error {
+func (s *standby) pollForSurvey(ctx context.Context) error {
 	_ = s.pollOwn(ctx, []string{backup.PartTopics, backup.PartUsers}) // compareNames reports that
 	if err := s.connect(ctx, ""); err != nil {
 		return err
@@ -22,13 +23,13 @@ func (s *trunklineSource) pollForSurvey(ctx context.Context) error {
 	return s.pollSource(ctx, allParts, false, 0)
 }
 
-func (s *trunklineSource) survey(_ context.Context, into *Survey) error {
+func (s *standby) Survey(_ context.Context, into *mirror.Survey) error {
 	if s.config.Topics == nil { // the user sees all topics, and there may be none
 		into.Notes = nil
 	}
 	topics, copies := s.source.byName(), s.own.byName()
 	for i, t := range into.Topics {
-		surveyTopic(&into.Topics[i], topics[t.Name], copies[t.Name], into.local.Defaults)
+		surveyTopic(&into.Topics[i], topics[t.Name], copies[t.Name], into.Local.Defaults)
 	}
 	for _, name := range slices.Sorted(maps.Keys(topics)) {
 		if topics[name].Attached && s.config.Topics.Selects(name) {
@@ -56,12 +57,12 @@ func (s *trunklineSource) survey(_ context.Context, into *Survey) error {
 }
 
 // surveyTopic adds the size. local is nil if there is no copy yet.
-func surveyTopic(d *SurveyedTopic, from, local *viewedTopic, defaults setting.Preset) {
+func surveyTopic(d *mirror.SurveyedTopic, from, local *viewedTopic, defaults setting.Preset) {
 	d.Bytes = 0
 	for id := range partition.ID(from.Plan.Partitions) {
 		d.Bytes += from.log(id).Bytes
 	}
-	set := d.source.settings
+	set := d.Source.Settings
 	set.Stream = setting.ParseStream(from.Stream)
 	isTiered := defaults.Fill(set, setting.MirroredKeys()).Tier.IsOn
 	if local != nil {
@@ -75,7 +76,7 @@ func surveyTopic(d *SurveyedTopic, from, local *viewedTopic, defaults setting.Pr
 const untieredNote = "it is tiered at the source, but its copy is not, so the disks here need room for its whole history; " +
 	"set tier in topics.defaults, or tier the copy"
 
-func (s *trunklineSource) surveyGroups(into *Survey) {
+func (s *standby) surveyGroups(into *mirror.Survey) {
 	for _, name := range slices.Sorted(maps.Keys(s.source.groups)) {
 		if s.selectedName(name) == "" {
 			continue
@@ -93,12 +94,12 @@ func (s *trunklineSource) surveyGroups(into *Survey) {
 			}
 		}
 		for _, topic := range slices.Sorted(maps.Keys(lags)) {
-			into.Groups = append(into.Groups, SurveyedGroup{Name: name, Topic: topic, Lag: lags[topic]})
+			into.Groups = append(into.Groups, mirror.SurveyedGroup{Name: name, Topic: topic, Lag: lags[topic]})
 		}
 	}
 }
 
-func (s *trunklineSource) surveyUsers(into *Survey) {
+func (s *standby) surveyUsers(into *mirror.Survey) {
 	if s.link.Role != "" && s.link.Role != switchover.Standby {
 		return
 	}
