@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
-	"github.com/trunkline-mq/trunkline/internal/patience"
+	"github.com/trunkline-mq/trunkline/internal/fairtimeout"
 	"github.com/trunkline-mq/trunkline/plugins/internal/handshake"
 )
 
@@ -58,7 +58,7 @@ func (i *Instance) StartTime() time.Duration { return i.startTime }
 // Limit returns the time limit for a call whose limit is usual on a fast machine. It is longer if StartTime is
 // long. During the first OnUp of a supervisor it is at least Options.StartTimeout, because Start does not retry.
 func (i *Instance) Limit(usual time.Duration) time.Duration {
-	return max(patience.Stretch(usual, i.startTime), time.Duration(i.grace.Load()))
+	return max(fairtimeout.Stretch(usual, i.startTime), time.Duration(i.grace.Load()))
 }
 
 // Number returns the number of this instance. A supervisor numbers its instances from 1.
@@ -122,7 +122,7 @@ func (i *Instance) beat(ctx context.Context, opt Options) {
 		case <-tick:
 		}
 		tick = backoff.NextTick(opt.HeartbeatEvery) // first, so that no pause follows a timeout
-		err := i.ping(ctx, patience.Stretch(opt.HeartbeatTimeout, i.startTime))
+		err := i.ping(ctx, fairtimeout.Stretch(opt.HeartbeatTimeout, i.startTime))
 		switch {
 		case ctx.Err() != nil:
 			return
@@ -140,7 +140,7 @@ func (i *Instance) beat(ctx context.Context, opt Options) {
 }
 
 func (i *Instance) ping(ctx context.Context, timeout time.Duration) error {
-	ctx, cancel := patience.WithTimeout(ctx, i.PID, timeout, context.DeadlineExceeded)
+	ctx, cancel := fairtimeout.WithTimeout(ctx, i.PID, timeout, context.DeadlineExceeded)
 	defer cancel()
 	if _, err := i.health(ctx); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
@@ -188,7 +188,7 @@ func (i *Instance) identify(ctx context.Context, spec Spec) error {
 func (i *Instance) shutdown(timeout time.Duration) {
 	i.stop() // no more heartbeats: a plugin that is closing its store does not answer them
 	timeout = i.Limit(timeout)
-	ctx, cancel := patience.WithTimeout(context.Background(), i.PID, timeout, context.DeadlineExceeded)
+	ctx, cancel := fairtimeout.WithTimeout(context.Background(), i.PID, timeout, context.DeadlineExceeded)
 	defer cancel()
 	// The plugin's server stops before it can answer, so the error is ignored.
 	_ = i.conn.Invoke(ctx, handshake.ShutdownMethod, &emptypb.Empty{}, &emptypb.Empty{})

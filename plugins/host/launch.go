@@ -26,7 +26,7 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/trunkline-mq/trunkline/internal/patience"
+	"github.com/trunkline-mq/trunkline/internal/fairtimeout"
 	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/plugins/internal/handshake"
 )
@@ -72,7 +72,7 @@ func (s *Supervisor) launch(ctx context.Context, number uint64, limit time.Durat
 	inst := &Instance{number: number, proc: proc, exe: exe, doomed: make(chan struct{})}
 	inst.client = plugin.NewClient(s.clientConfig(proc, sockDir))
 
-	ctx, cancel := patience.WithTimeout(ctx, proc.pid, limit, fmt.Errorf("%w (%v)", ErrStartTimeout, limit.Round(time.Second)))
+	ctx, cancel := fairtimeout.WithTimeout(ctx, proc.pid, limit, fmt.Errorf("%w (%v)", ErrStartTimeout, limit.Round(time.Second)))
 	defer cancel()
 	begin := s.now()
 	err = connect(ctx, inst, s.spec)

@@ -19,8 +19,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
+	"github.com/trunkline-mq/trunkline/plugins/partitioner/declarative"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
-	"github.com/trunkline-mq/trunkline/plugins/partitioner/stated"
 	"github.com/trunkline-mq/trunkline/plugins/sdk"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
@@ -41,7 +41,7 @@ func TestMain(m *testing.M) {
 func childMain(mode string, args []string) {
 	serve := sdk.Plugin{Kind: "partitioner", Name: "probe", Version: "7.8.9"}
 	p := &probe{}
-	p.Partitioner, _ = stated.New("murmur2")
+	p.Partitioner, _ = declarative.New("murmur2")
 	if len(args) > 0 {
 		p.marker = args[0]
 	}
@@ -145,7 +145,7 @@ func hostMain(runDir string) {
 
 // probe is a partitioner that tells about its process: topics are commands, answers travel in the refusal's text.
 type probe struct {
-	stated.Partitioner
+	declarative.Partitioner
 	marker string
 	failed chan struct{}
 	size   int

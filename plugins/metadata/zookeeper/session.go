@@ -12,7 +12,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
-	"github.com/trunkline-mq/trunkline/internal/patience"
+	"github.com/trunkline-mq/trunkline/internal/fairtimeout"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
@@ -140,7 +140,7 @@ func (n *session) hold() {
 // processor time keeps the session: the others would get its work, and are likely to be as busy.
 func (n *session) awaitNeglect() {
 	_, timeout := n.link.session()
-	for !patience.Wait(n.activity, os.Getppid, timeout) || n.renewing.Load() > 0 || len(n.activity) > 0 {
+	for !fairtimeout.Wait(n.activity, os.Getppid, timeout) || n.renewing.Load() > 0 || len(n.activity) > 0 {
 		select {
 		case <-n.lost:
 			return

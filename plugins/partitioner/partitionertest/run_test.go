@@ -15,9 +15,9 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/internal/fixture"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
+	"github.com/trunkline-mq/trunkline/plugins/partitioner/declarative"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/jump"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
-	"github.com/trunkline-mq/trunkline/plugins/partitioner/stated"
 	"github.com/trunkline-mq/trunkline/plugins/sdk"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
@@ -25,8 +25,8 @@ import (
 // shipped are all partitioners that ship, by name.
 func shipped() map[string]partitioner.Partitioner {
 	all := map[string]partitioner.Partitioner{jump.Name: jump.New()}
-	for _, name := range stated.Names() {
-		all[name], _ = stated.New(name)
+	for _, name := range declarative.Names() {
+		all[name], _ = declarative.New(name)
 	}
 	return all
 }

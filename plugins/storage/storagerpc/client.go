@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/trunkline-mq/trunkline/internal/patience"
+	"github.com/trunkline-mq/trunkline/internal/fairtimeout"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	storagepb "github.com/trunkline-mq/trunkline/protocol/pluginpb/storage/v1"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -74,7 +74,7 @@ func (c *client) withDeadline(ctx context.Context, method string) (context.Conte
 	if c.pid == nil {
 		return context.WithTimeout(ctx, c.deadlineOf(method))
 	}
-	return patience.WithTimeout(ctx, c.pid, c.deadlineOf(method), context.DeadlineExceeded)
+	return fairtimeout.WithTimeout(ctx, c.pid, c.deadlineOf(method), context.DeadlineExceeded)
 }
 
 type client struct {

@@ -15,7 +15,7 @@
 //   - retention and Cleaning remove records in the background.
 //   - Package tiercatalog manages tiered topics in the bucket, and tiering.go gives it what it needs of the broker.
 //   - Groups, Restores, Seals and tiercatalog.Attachments request changes of topics, each through a small interface.
-//   - Links has the roles towards other clusters, and the fence of a switchover. Mirrors keeps the copies (handover.go).
+//   - Links has the roles towards other clusters, and the fence of a switchover. Mirrors keeps the copies (standby_handover.go).
 //   - Users, Plugins, HealthCheck, Meter and Backups change no topic.
 //
 // # A partition cannot be opened
@@ -85,7 +85,7 @@
 //   - a copy in memory, to copy it again (mirror/standby/logs.go): that mirror, and a partition without records
 //   - the same in a former primary (mirror/standby/handover.go): a handover whose starts show that the new primary had
 //     those records, and has deleted them itself
-//   - a kept copy whose name is needed (kept.go): its stored mark, and a complete copy under another name
+//   - a kept copy whose name is needed (standby_kept.go): its stored mark, and a complete copy under another name
 //   - a copied group or user (mirror/standby/state.go): the source's record of its deletion
 //   - a log of __groups (trunkline group restore): the operator's command
 //

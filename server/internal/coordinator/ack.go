@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/groupreader"
 )
 
 // Ack is an acknowledgement of a record, or another report about it.
@@ -335,7 +335,7 @@ func (s *sender) stampLocked(p *sharedPartition) {
 }
 
 // subjectLocked returns the reply subject of a record that is being delivered.
-func (s *sender) subjectLocked(p *sharedPartition, from *source.Source) []byte {
+func (s *sender) subjectLocked(p *sharedPartition, from *groupreader.Reader) []byte {
 	if !s.group.set.Records.Explicit && s.api.name == "" {
 		return nil
 	}
@@ -351,14 +351,14 @@ func (s *sender) subjectLocked(p *sharedPartition, from *source.Source) []byte {
 }
 
 // pendingLocked returns the number of other records in a partition that were not delivered yet.
-func (s *sender) pendingLocked(p *sharedPartition, from *source.Source) int64 {
+func (s *sender) pendingLocked(p *sharedPartition, from *groupreader.Reader) int64 {
 	unsent := int64(p.records.Unsent())
 	if p.records.Attempts(from.Offset) == 0 {
 		unsent = max(unsent-1, 0)
 	}
 	isRepeated := from == &p.again || from.Offset < p.records.DeliveredBefore()
 	if isRepeated && s.filter.Text == "" {
-		return unsent + source.Pending(p.log, p.records.NextNew())
+		return unsent + groupreader.Pending(p.log, p.records.NextNew())
 	}
 	return unsent + from.Pending
 }

@@ -7,14 +7,14 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/groupreader"
 )
 
 // recordCache has the open records of a partition that may be delivered out of order, because reading one of them again
 // costs its whole batch. These are all records with order=key, and otherwise those that follow a redelivery. The group's lock
 // guards it.
 type recordCache struct {
-	source.Cache
+	groupreader.Cache
 	below    record.Offset // without order=key, new records below this offset are added
 	position record.Offset // of the partition, at the last call of ageCacheLocked
 	movedAt  time.Time     // when position has changed, or the cache was empty
@@ -70,7 +70,7 @@ func (p *sharedPartition) cachedLocked(off record.Offset) *record.Record {
 }
 
 // addToCacheLocked adds the record of a source if it is open. It returns false if the cache has no room.
-func (p *sharedPartition) addToCacheLocked(from *source.Source) bool {
+func (p *sharedPartition) addToCacheLocked(from *groupreader.Reader) bool {
 	return !p.records.IsOpen(from.Offset) || p.cache.Add(from.Offset, &from.Record)
 }
 
@@ -102,7 +102,7 @@ func (s *sender) unlockToRereadLocked(ctx context.Context, p *sharedPartition, a
 		p.again.Load(at, r)
 		return nil
 	}
-	err := s.unlockToReadLogLocked(ctx, p, &p.again, at, source.Filter{})
+	err := s.unlockToReadLogLocked(ctx, p, &p.again, at, groupreader.Filter{})
 	if err != nil || !usesCache || !p.again.Loaded || p.again.Offset != at {
 		return err
 	}
@@ -126,7 +126,7 @@ func (s *sender) unlockToRefillLocked(ctx context.Context, p *sharedPartition, a
 		if !from.Cursor.IsInBatch() && read > min(2*added, refillBytes) {
 			return
 		}
-		err := s.unlockToReadLogLocked(ctx, p, from, from.Cursor.Offset(), source.Filter{})
+		err := s.unlockToReadLogLocked(ctx, p, from, from.Cursor.Offset(), groupreader.Filter{})
 		before := p.cache.Len()
 		if err != nil || !from.Loaded || !p.addToCacheLocked(from) { // the error returns when that record is needed
 			return

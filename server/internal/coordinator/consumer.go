@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/groupreader"
 )
 
 // This file has the rules in which the consumers of JetStream's API differ from other groups.
@@ -78,7 +78,7 @@ func (c *Coordinator) DeadLetterTopic(name string, set group.Settings) string {
 }
 
 // nextLocked works like the method of p, within the limits of a consumer.
-func (s *sender) nextLocked(p *sharedPartition) (from *source.Source, at record.Offset, ok bool) {
+func (s *sender) nextLocked(p *sharedPartition) (from *groupreader.Reader, at record.Offset, ok bool) {
 	from, at, ok = p.nextLocked()
 	if !ok || s.api.name == "" || from != &p.fresh || from.Loaded {
 		return from, at, ok
@@ -131,7 +131,7 @@ func (s *sender) trimLocked(p *sharedPartition) {
 		return
 	}
 	if s.api.name != "" {
-		p.records.Trim(source.First(p.log))
+		p.records.Trim(groupreader.First(p.log))
 	}
 	// With share=partitions, the acknowledgement of a removed record still counts for the earlier ones.
 	if removed := p.log.Removed(); removed.Version() != p.removals && !p.isOrdered() {

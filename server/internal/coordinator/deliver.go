@@ -11,14 +11,14 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/groupreader"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // nextLocked returns the offset that is read next, and where from.
-func (p *sharedPartition) nextLocked() (from *source.Source, at record.Offset, ok bool) {
+func (p *sharedPartition) nextLocked() (from *groupreader.Reader, at record.Offset, ok bool) {
 	if off, ok := p.records.Again(); ok {
 		return &p.again, off, true
 	}
@@ -94,7 +94,7 @@ func (p *sharedPartition) extendPauseLocked(until time.Time) {
 }
 
 // pauseSourcesLocked releases the sources for which the budget has no room while they are not in use.
-func (p *sharedPartition) pauseSourcesLocked(inUse *source.Source) {
+func (p *sharedPartition) pauseSourcesLocked(inUse *groupreader.Reader) {
 	if inUse != &p.again && !p.again.Cursor.Pause() {
 		p.again.Release()
 	}
@@ -124,7 +124,7 @@ func (p *sharedPartition) releaseFreshLocked() {
 }
 
 // unlockToReadLocked reads the record at an offset. It unlocks the group for that, unless the record is in memory.
-func (s *sender) unlockToReadLocked(ctx context.Context, p *sharedPartition, from *source.Source, at record.Offset) error {
+func (s *sender) unlockToReadLocked(ctx context.Context, p *sharedPartition, from *groupreader.Reader, at record.Offset) error {
 	if from == &p.fresh {
 		err := s.unlockToReadLogLocked(ctx, p, from, at, s.filter)
 		if err != nil || !from.Loaded || from.Offset >= p.records.DeliveredBefore() {
@@ -144,7 +144,7 @@ func (s *sender) unlockToReadLocked(ctx context.Context, p *sharedPartition, fro
 }
 
 // unlockToReadLogLocked is Source.Read. It unlocks the group, unless the record is in the cursor's buffer.
-func (s *sender) unlockToReadLogLocked(ctx context.Context, p *sharedPartition, from *source.Source, at record.Offset, f source.Filter) error {
+func (s *sender) unlockToReadLogLocked(ctx context.Context, p *sharedPartition, from *groupreader.Reader, at record.Offset, f groupreader.Filter) error {
 	if from.ReadBuffered(p.log, at, f) {
 		return nil
 	}
@@ -154,7 +154,7 @@ func (s *sender) unlockToReadLogLocked(ctx context.Context, p *sharedPartition, 
 }
 
 // unlockToCountLocked counts the new records that the group's filter selects as pending, if the group has a filter.
-func (s *sender) unlockToCountLocked(ctx context.Context, p *sharedPartition, from *source.Source) (err error) {
+func (s *sender) unlockToCountLocked(ctx context.Context, p *sharedPartition, from *groupreader.Reader) (err error) {
 	f := s.filter
 	if f.Text == "" {
 		return nil
@@ -166,13 +166,13 @@ func (s *sender) unlockToCountLocked(ctx context.Context, p *sharedPartition, fr
 	if p.fresh.Filter != f.Text {
 		selected = f.Reader(p.log, next)
 	}
-	from.Pending, err = source.CountSelected(ctx, p.log, selected, next)
+	from.Pending, err = groupreader.CountSelected(ctx, p.log, selected, next)
 	return err
 }
 
 // unlockToSkipDamageLocked moves the cursor past the damaged records that err reports, if any. It unlocks the group for that,
 // because it reads the log.
-func (s *sender) unlockToSkipDamageLocked(ctx context.Context, from *source.Source, err error) {
+func (s *sender) unlockToSkipDamageLocked(ctx context.Context, from *groupreader.Reader, err error) {
 	if _, isDamage := errors.AsType[*logio.CorruptError](err); !isDamage {
 		return
 	}
@@ -182,7 +182,7 @@ func (s *sender) unlockToSkipDamageLocked(ctx context.Context, from *source.Sour
 }
 
 // passLocked goes on after no record could be read at an offset. It returns false if it must be tried again later.
-func (s *sender) passLocked(p *sharedPartition, from *source.Source, at record.Offset, err error) bool {
+func (s *sender) passLocked(p *sharedPartition, from *groupreader.Reader, at record.Offset, err error) bool {
 	var damage *logio.CorruptError
 	var truncated *commitlog.TruncatedError
 	start := p.log.Log().Stats().LogStart
@@ -262,7 +262,7 @@ func hashKey(rules *group.Rules, r *record.Record) uint64 {
 }
 
 // sendLocked sends the record of a source to a member. It returns false if none has room.
-func (s *sender) sendLocked(p *sharedPartition, from *source.Source, now time.Time) bool {
+func (s *sender) sendLocked(p *sharedPartition, from *groupreader.Reader, now time.Time) bool {
 	if from == &p.fresh && !from.Allowed {
 		if from.Offset >= p.records.Next() {
 			s.admitLocked(p)

@@ -79,8 +79,8 @@
 //
 // # Standby clusters
 //
-// A standby reads the groups that have changed (changes.go), and replaces the whole state of their copies (replace.go).
-// These copies, and all groups of a fenced cluster, are frozen (frozen.go). The mirrors of other systems set only
+// A standby reads the groups that have changed (standby_changes.go), and replaces the whole state of their copies (standby_replace.go).
+// These copies, and all groups of a fenced cluster, are frozen (standby_frozen.go). The mirrors of other systems set only
 // positions (mirror.go).
 //
 // # A coordinator changes

@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/groupreader"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -39,7 +39,7 @@ type sharedPartition struct {
 
 // recordSources are the places from which the records of a partition are read.
 type recordSources struct {
-	fresh, again source.Source // used by the goroutine
+	fresh, again groupreader.Reader // used by the goroutine
 	cache        recordCache
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/groupreader"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
@@ -35,7 +35,7 @@ type sender struct {
 	running bool
 
 	parts    partitionTable
-	filter   source.Filter
+	filter   groupreader.Filter
 	deferred []Ack                     // see deferLocked
 	delays   map[entry.LogID]time.Time // with share=partitions: ends of the pauses after -NAK, also for later owners
 
@@ -98,7 +98,7 @@ func (s *sender) setMembers() {
 	s.members.Short = set.KeyOrder
 	topic, _, _ := strings.Cut(s.group.meta.Name, ":")
 	t := s.group.env.topics.lookup(topic)
-	if f := source.NewFilter(set, s.api.ends, s.api.name != "" && t != nil && t.Set.UsesCompaction, s.group.env.subjects); s.filter.Text != f.Text {
+	if f := groupreader.NewFilter(set, s.api.ends, s.api.name != "" && t != nil && t.Set.UsesCompaction, s.group.env.subjects); s.filter.Text != f.Text {
 		s.filter = f
 	}
 }

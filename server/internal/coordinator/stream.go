@@ -17,7 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/groupreader"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -98,7 +98,7 @@ func (s *StreamConsumer) AckFloor(log *commitlog.Partition) record.Offset {
 	g := s.group
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	floor := source.First(log)
+	floor := groupreader.First(log)
 	if p := g.sender.parts.byName[group.Partition{Topic: s.Topic, ID: log.Name.ID}]; p != nil {
 		floor = max(floor, p.records.Position())
 	}
@@ -216,7 +216,7 @@ func (s *StreamConsumer) Progress(ctx context.Context, t *broker.Topic) (Progres
 type unread struct {
 	log    *commitlog.Partition
 	next   record.Offset
-	filter source.Filter
+	filter groupreader.Filter
 
 	// An earlier coordinator may have got further than next.
 	nextNew record.Offset // the records below it were delivered
@@ -262,7 +262,7 @@ func (g *Group) readProgress() (c Progress, rest []unread) {
 	s := g.sender
 	for _, p := range g.addedLocked() {
 		if log := g.env.openLog(p.Partition, p.TopicID); log != nil {
-			first := source.First(log)
+			first := groupreader.First(log)
 			rest = append(rest, unread{log: log, next: first, filter: s.filter, nextNew: first})
 		}
 	}
@@ -275,7 +275,7 @@ func (g *Group) readProgress() (c Progress, rest []unread) {
 		start := record.Offset(0)
 		if log != nil { // trimLocked has no effect before the group has opened the log
 			s.trimLocked(p)
-			start = source.First(log)
+			start = groupreader.First(log)
 		}
 		open := p.records.Deliveries()
 		position := max(p.records.Position(), start)

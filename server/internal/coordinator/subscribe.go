@@ -11,7 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/groupreader"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
@@ -54,7 +54,7 @@ type Delivery struct {
 
 	sender *sender
 	part   *sharedPartition
-	from   *source.Source
+	from   *groupreader.Reader
 }
 
 // Backlog is the work of a group before a delivery.

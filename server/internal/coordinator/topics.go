@@ -14,7 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/groupreader"
 )
 
 // topicSet finds the topics that a group's patterns select, and decides where the group begins in partitions without a
@@ -237,9 +237,9 @@ func (ts *topicSet) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 		}
 		switch {
 		case !ts.group.startsAtEndLocked(t):
-			start[id] = source.First(p)
+			start[id] = groupreader.First(p)
 		case wasAdded: // or a Kafka member has had it, and committed only in other partitions
-			start[id] = source.First(p)
+			start[id] = groupreader.First(p)
 		case ts.undecided[at]: // the group has begun before the partition was opened
 			start[id] = p.Transactions().OpenedBound()
 		default:

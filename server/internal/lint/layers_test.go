@@ -69,14 +69,14 @@ var layers = map[string][]string{
 	"plugins/objects/s3":            {"plugins/objects"},
 
 	// What ships is written as a third party's plugin is: contract, protocol, and a file system.
-	"plugins/storage/filelog":    {"plugins/storage", "plugins/internal/retention", "protocol", "plugins/internal/failpoint"},
-	"plugins/storage/archive":    {"plugins/storage", "plugins/internal/retention", "protocol"},
-	"plugins/storage/memory":     {"plugins/storage", "plugins/internal/retention", "protocol"},
-	"plugins/partitioner/jump":   {"plugins/partitioner", "protocol"},
-	"plugins/partitioner/stated": {"plugins/partitioner", "protocol"},
-	"plugins/metadata/embedded":  {"plugins/metadata", "protocol"},
-	"plugins/metadata/zookeeper": {"plugins/metadata", "protocol"},
-	"plugins/metadata/etcd":      {"plugins/metadata"},
+	"plugins/storage/filelog":         {"plugins/storage", "plugins/internal/retention", "protocol", "plugins/internal/failpoint"},
+	"plugins/storage/archive":         {"plugins/storage", "plugins/internal/retention", "protocol"},
+	"plugins/storage/memory":          {"plugins/storage", "plugins/internal/retention", "protocol"},
+	"plugins/partitioner/jump":        {"plugins/partitioner", "protocol"},
+	"plugins/partitioner/declarative": {"plugins/partitioner", "protocol"},
+	"plugins/metadata/embedded":       {"plugins/metadata", "protocol"},
+	"plugins/metadata/zookeeper":      {"plugins/metadata", "protocol"},
+	"plugins/metadata/etcd":           {"plugins/metadata"},
 
 	"plugins/auth/oidc":          {"plugins/auth", "protocol"},
 	"plugins/auth/oidc/oidctest": {},
@@ -118,7 +118,7 @@ var layers = map[string][]string{
 	"internal/sequence":    {"protocol"},
 	"internal/msgid":       {"protocol"},
 	"internal/oauthflow":   {"protocol"},
-	"internal/patience":    {},
+	"internal/fairtimeout": {},
 	"internal/recordjson":  {"protocol"},
 	"internal/recordsize":  {"protocol"},
 	"internal/reopen":      {"internal/backoff"},
@@ -186,7 +186,7 @@ var layers = map[string][]string{
 	"clients/cli/target":          {"protocol", "clients/go", "clients/cli/profile", "clients/cli/internal/savedlogin"},
 	"clients/cli/usercmd":         {"protocol", "clients/go", "clients/cli/target", "clients/cli/internal/shell"},
 	"clients/cli/skeleton":        {"plugins/sdk/examples"},
-	"clients/cli/together":        {"clients/go"},
+	"clients/cli/multisub":        {"clients/go"},
 	"clients/cli/failover":        {"clients/go", "clients/cli/internal/lookup"},
 	"clients/cli/topiccopy":       {"protocol", "clients/go", "clients/cli/bulk", "clients/cli/internal/lookup"},
 
@@ -211,7 +211,7 @@ var layers = map[string][]string{
 	},
 	"clients/cli/internal/recordcmd": {
 		"protocol", "clients/go", "clients/cli/bulk", "clients/cli/exact", "clients/cli/format", "clients/cli/internal/lookup",
-		"clients/cli/internal/shell", "clients/cli/lines", "clients/cli/measure", "clients/cli/platform", "clients/cli/together",
+		"clients/cli/internal/shell", "clients/cli/lines", "clients/cli/measure", "clients/cli/platform", "clients/cli/multisub",
 	},
 
 	"packaging/internal/image":   {},
@@ -304,7 +304,7 @@ var composers = []string{
 
 // implementations are reached through their contract by all packages but the composers.
 var implementations = []string{"plugins/storage/filelog", "plugins/storage/memory", "plugins/storage/archive", "plugins/partitioner/jump",
-	"plugins/partitioner/stated", "plugins/metadata/embedded",
+	"plugins/partitioner/declarative", "plugins/metadata/embedded",
 	"plugins/metadata/zookeeper", "plugins/metadata/etcd", "plugins/bridge/nats", "plugins/objects/dir", "plugins/objects/s3"}
 
 // asThirdParty are the packages that import nothing internal, so that another author could have written them.

@@ -20,8 +20,8 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper"
 	"github.com/trunkline-mq/trunkline/plugins/objects/dir"
 	"github.com/trunkline-mq/trunkline/plugins/objects/s3"
+	"github.com/trunkline-mq/trunkline/plugins/partitioner/declarative"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/jump"
-	"github.com/trunkline-mq/trunkline/plugins/partitioner/stated"
 	"github.com/trunkline-mq/trunkline/plugins/sdk"
 	"github.com/trunkline-mq/trunkline/plugins/storage/archive"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
@@ -190,7 +190,7 @@ func compose(p *sdk.Plugin, cfg pluginConfig) (err error) {
 	case "partitioner/jump":
 		p.Partitioner = jump.New()
 	default:
-		s, ok := stated.New(p.Name)
+		s, ok := declarative.New(p.Name)
 		if !ok || p.Kind != sdk.KindPartitioner {
 			return errors.New("no such plugin is shipped")
 		}

@@ -18,7 +18,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/patience"
+	"github.com/trunkline-mq/trunkline/internal/fairtimeout"
 	"github.com/trunkline-mq/trunkline/internal/sys"
 )
 
@@ -143,13 +143,13 @@ func (m *member) cause() error { return context.Cause(m.life) }
 
 // stretch returns a time limit that is longer if every start has been slow.
 func (m *member) stretch(usual time.Duration) time.Duration {
-	return patience.Stretch(usual, time.Duration(m.took.Load()))
+	return fairtimeout.Stretch(usual, time.Duration(m.took.Load()))
 }
 
 // stop lets a leader hand over, and returns when the process has exited.
 func (m *member) stop() {
 	_ = m.cmd.Process.Signal(syscall.SIGTERM) // it may have exited
-	if patience.Wait(m.exited, func() int { return m.cmd.Process.Pid }, m.stretch(handOverTime)) {
+	if fairtimeout.Wait(m.exited, func() int { return m.cmd.Process.Pid }, m.stretch(handOverTime)) {
 		m.kill(nil)
 	}
 	m.tasks.Wait()

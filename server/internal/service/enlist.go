@@ -13,9 +13,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/txn"
 )
 
-// TransactionalBatch is a result of Led.Admit that belongs to a transaction.
+// TransactionalBatch is a result of LeaderHandle.Admit that belongs to a transaction.
 type TransactionalBatch struct {
-	Target  Led
+	Target  LeaderHandle
 	Batches commitlog.Batches
 	Err     *errcode.Error // set by Enlist
 }
@@ -35,7 +35,7 @@ type leadership struct {
 	truncations uint64
 }
 
-func (l Led) leadership() leadership { return leadership{l.log, l.Since, l.log.Truncations()} }
+func (l LeaderHandle) leadership() leadership { return leadership{l.log, l.Since, l.log.Truncations()} }
 
 const (
 	// enlistedTime is how long a serial is used without asking again. Partitions remember ended serials much longer.
@@ -48,11 +48,11 @@ const (
 // not confirmed it. The client can send it again.
 var ErrNoCoordinator = errors.New("the coordinator of the transaction is not available")
 
-func (e *enlisted) has(l Led) bool {
+func (e *enlisted) has(l LeaderHandle) bool {
 	return e.partitions[l.leadership()] && e.serial > l.log.Transactions().EndedSerial(e.producer.ID)
 }
 
-// Enlist prepares the batches of one request for Led.Produce, or sets their Err. It asks the coordinator once about the
+// Enlist prepares the batches of one request for LeaderHandle.Produce, or sets their Err. It asks the coordinator once about the
 // partitions that are new in the transaction (KIP-890). With verifyOnly, the client must have added them.
 func (c *Client) Enlist(ctx context.Context, name string, verifyOnly bool, all []TransactionalBatch) {
 	if err := c.authorizeTransaction(Produce, name); err != nil {
@@ -98,7 +98,7 @@ func (c *Client) Enlist(ctx context.Context, name string, verifyOnly bool, all [
 	}
 }
 
-func (l Led) addTo(ctx context.Context, add *txn.Add) *errcode.Error {
+func (l LeaderHandle) addTo(ctx context.Context, add *txn.Add) *errcode.Error {
 	if l.topic.Current().MayHaveLostMarkers(l.log.Name.ID) {
 		inherited, err := l.log.Transactions().InheritedSerial(ctx, add.Producer)
 		if err != nil {

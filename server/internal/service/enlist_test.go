@@ -16,7 +16,7 @@ type fencedOutcomes struct {
 
 func (o fencedOutcomes) LeaderEpoch() record.Epoch { return o.since }
 
-func (f fixture) lead(topic string) Led {
+func (f fixture) lead(topic string) LeaderHandle {
 	l, err := f.local.Lead(f.Context(), Produce, At{topic, 0, AnyEpoch})
 	f.must(err)
 	return l

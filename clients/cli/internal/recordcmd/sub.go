@@ -11,7 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
-	"github.com/trunkline-mq/trunkline/clients/cli/together"
+	"github.com/trunkline-mq/trunkline/clients/cli/multisub"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -259,7 +259,7 @@ func (p *printer) matching(ctx context.Context, c *trunkline.Client, to address.
 // follow prints new records until limit ends, which is derived from ctx. It reports and skips damage in the log, and
 // returns an error for it at the end. The start positions are stored even if limit ends earlier.
 func (p *printer) follow(ctx, limit context.Context, c *trunkline.Client, all []address.Address) error {
-	var subs together.Subscriptions
+	var subs multisub.Subscriptions
 	defer subs.Stop()
 	p.open = make(map[place]bool)
 	for _, to := range all {

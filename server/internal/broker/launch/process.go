@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/internal/patience"
+	"github.com/trunkline-mq/trunkline/internal/fairtimeout"
 	"github.com/trunkline-mq/trunkline/plugins/auth/authrpc"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/bridge/bridgerpc"
@@ -144,7 +144,7 @@ func (c *child) up(ctx context.Context, process *host.Instance) error {
 		inst.Storage = storagerpc.NewPacedClient(conn, c.socket, process.PID, process.Limit)
 	case KindMetadata:
 		// The first calls need no longer limit, because they are repeated, and their errors explain what the start waits for.
-		timeout := patience.Stretch(metadatarpc.CallTimeout, inst.StartTime)
+		timeout := fairtimeout.Stretch(metadatarpc.CallTimeout, inst.StartTime)
 		inst.Metadata = metadatarpc.NewClientTimeout(conn, timeout)
 		inst.Voting = metadatarpc.NewVotingClientTimeout(conn, timeout)
 	case KindPartitioner:

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
-	"github.com/trunkline-mq/trunkline/internal/patience"
+	"github.com/trunkline-mq/trunkline/internal/fairtimeout"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -218,7 +218,7 @@ func (up *partitionerInstance) assign(ctx context.Context, until time.Time, r pa
 	defer time.AfterFunc(lateTime, func() {
 		for seen := int64(-1); seen != up.answers.Load(); {
 			seen = up.answers.Load()
-			if !patience.Wait(done, up.inst.PID, patience.Stretch(hangTime, up.inst.StartTime)) {
+			if !fairtimeout.Wait(done, up.inst.PID, fairtimeout.Stretch(hangTime, up.inst.StartTime)) {
 				return
 			}
 		}

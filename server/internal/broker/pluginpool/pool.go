@@ -27,7 +27,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/trunkline-mq/trunkline/internal/patience"
+	"github.com/trunkline-mq/trunkline/internal/fairtimeout"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
@@ -175,7 +175,7 @@ func (p *Pool) Start(ctx context.Context) error {
 
 // Stretch returns a time limit that suits the speed of the machine, which the start of the default store shows.
 func (p *Pool) Stretch(usual time.Duration) time.Duration {
-	return patience.Stretch(usual, time.Duration(p.startTime.Load()))
+	return fairtimeout.Stretch(usual, time.Duration(p.startTime.Load()))
 }
 
 // Close stops the plugins and releases the logs that are still open. Call it once, after Start.

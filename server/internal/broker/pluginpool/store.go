@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/fairtimeout"
 	"github.com/trunkline-mq/trunkline/internal/logio"
-	"github.com/trunkline-mq/trunkline/internal/patience"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -97,7 +97,7 @@ func (p *Pool) WithStoreTimeout(ctx context.Context, usual time.Duration) (conte
 		}
 		return 0
 	}
-	return patience.WithTimeout(ctx, pid, p.Stretch(usual), context.DeadlineExceeded)
+	return fairtimeout.WithTimeout(ctx, pid, p.Stretch(usual), context.DeadlineExceeded)
 }
 
 // ErrStarting means that a store is being started.

@@ -16,7 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
-	"github.com/trunkline-mq/trunkline/plugins/partitioner/stated"
+	"github.com/trunkline-mq/trunkline/plugins/partitioner/declarative"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -64,7 +64,7 @@ func (p *localPlugin) Start(ctx context.Context) error {
 		p.instance.Metadata = store
 		p.stop = store.Close
 	default:
-		planner, _ := stated.New(p.spec.Name)
+		planner, _ := declarative.New(p.spec.Name)
 		p.instance.Partitioner = localPartitioner{planner}
 		p.stop = p.instance.Partitioner.Close
 	}

@@ -35,7 +35,7 @@ type produced struct {
 type outcome struct {
 	conn    *conn
 	produce *produced
-	target  service.Led
+	target  service.LeaderHandle
 	run     *run            // nil: the batch has no sequence number
 	number  int64           // in run
 	next    sequence.Number // after the batch

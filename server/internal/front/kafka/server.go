@@ -5,7 +5,7 @@
 //
 // # Kafka's protocol
 //
-// Its clients choose the partition and go to the leader, so nothing is forwarded (service/led.go). kafka/wire walks
+// Its clients choose the partition and go to the leader, so nothing is forwarded (service/leaderhandle.go). kafka/wire walks
 // each request by its layout before kmsg decodes it, because that library trusts counts. The reader of a connection
 // queues batches and continues. The writer answers in order, and runs all other requests. Compressed batches are opened
 // before they are written. A producer that a partition does not know may begin with any sequence number, unless an

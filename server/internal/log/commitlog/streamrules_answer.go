@@ -11,7 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/log/point"
+	"github.com/trunkline-mq/trunkline/server/internal/log/recordindex"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
@@ -149,7 +149,7 @@ func (sr *streamRules) offsetForLocked(inv *inventory, q *Question) record.Offse
 
 // readRecord returns a copy of the record at an offset of the leader's log, or nil.
 func (sr *streamRules) readRecord(ctx context.Context, inv *inventory, off record.Offset) (*record.Record, error) {
-	r, err := inv.points.Read(ctx, pointLog{inv.log}, off)
+	r, err := inv.points.Read(ctx, indexedLog{inv.log}, off)
 	if damage, ok := errors.AsType[*logio.CorruptError](err); ok {
 		if errors.Is(sr.route.readFailed(ctx, sr.route.Load(), err), logio.ErrMoved) {
 			return nil, errOutdated
@@ -217,14 +217,14 @@ func (sr *streamRules) remove(ctx context.Context, q *Question) error {
 	return err
 }
 
-// pointLog makes a Log a point.Log.
-type pointLog struct{ Log }
+// indexedLog makes a Log a recordindex.Log.
+type indexedLog struct{ Log }
 
-func (l pointLog) Files() *logdir.Log {
+func (l indexedLog) Files() *logdir.Log {
 	files, _ := l.Log.(lent)
 	return files.Log
 }
 
-func (l pointLog) Batches(ctx context.Context, from record.Offset) (point.Reader, error) {
+func (l indexedLog) Batches(ctx context.Context, from record.Offset) (recordindex.Reader, error) {
 	return l.Reader(ctx, from)
 }

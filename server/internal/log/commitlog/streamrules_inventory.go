@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
-	"github.com/trunkline-mq/trunkline/server/internal/log/point"
+	"github.com/trunkline-mq/trunkline/server/internal/log/recordindex"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
@@ -31,7 +31,7 @@ type inventory struct {
 	clock     inventoryClock
 	inventorySource
 
-	points  point.Index
+	points  recordindex.Index
 	pending pendingRemovals
 	markers markers
 	// requested counts the removals that do not follow from the log. confirmed counts those that all in-sync replicas

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
+	"github.com/trunkline-mq/trunkline/plugins/partitioner/declarative"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/jump"
-	"github.com/trunkline-mq/trunkline/plugins/partitioner/stated"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
@@ -34,7 +34,7 @@ func AttachStore(inst *launch.Instance, store Store) (stop func() error) {
 // AttachPartitioner puts the included partitioner with a name into inst.
 func AttachPartitioner(inst *launch.Instance, name string) (stop func() error) {
 	inst.Partitioner = directPartitioner{jump.New()}
-	if planner, ok := stated.New(name); ok {
+	if planner, ok := declarative.New(name); ok {
 		inst.Partitioner = directPartitioner{planner}
 	}
 	return inst.Partitioner.Close

@@ -8,7 +8,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/groupreader"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
@@ -26,9 +26,9 @@ func TestColdGroupKeepsItsSearchDuringSlowDownloads(t *testing.T) {
 		}
 		c.delayDownloads(tier.TurnTime * 3 / 2)
 		indexes := subjectindex.NewSet(b.Files(), "/indexes", slog.New(slog.DiscardHandler))
-		filter := source.NewFilter(&group.RecordSettings{Filter: "s.rare"}, nil, false, indexes)
+		filter := groupreader.NewFilter(&group.RecordSettings{Filter: "s.rare"}, nil, false, indexes)
 		ctx := tier.WithPatience(t.Context(), tier.TurnTime)
-		var from source.Source
+		var from groupreader.Reader
 		defer from.Release()
 		searches := make(map[*subjectindex.Reader]bool) // each reads the indexes of all later objects
 		var at record.Offset

@@ -15,7 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/groupreader"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -223,7 +223,7 @@ func (s *Service) startOf(ctx context.Context, t *broker.Topic, c *ConsumerConfi
 		at := c.start()
 		switch {
 		case at.Kind == address.Offset:
-			at.N = min(max(at.N, int64(source.First(p))), int64(p.ReadBound()))
+			at.N = min(max(at.N, int64(groupreader.First(p))), int64(p.ReadBound()))
 		case at.Kind == address.LastN && len(c.filters()) > 0:
 			at = address.Position{Kind: address.Latest}
 			for _, f := range c.filters() {

@@ -9,7 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/groupreader"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
@@ -50,7 +50,7 @@ func (s *Service) ResetConsumer(ctx context.Context, client *service.Client, str
 		if seq == 0 {
 			result.Seq = max(result.Seq, jetstream.Sequence(p.log.Name.ID, next))
 		} else {
-			next = max(record.Offset(seq-1), source.First(p.log))
+			next = max(record.Offset(seq-1), groupreader.First(p.log))
 		}
 		to = append(to, address.Address{Topic: []byte(id.topic), Partition: p.log.Name.ID, Position: address.Position{Kind: address.Offset, N: int64(next)}})
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
-	"github.com/trunkline-mq/trunkline/plugins/partitioner/stated"
+	"github.com/trunkline-mq/trunkline/plugins/partitioner/declarative"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
@@ -53,7 +53,7 @@ func (s *supervisor) Start(ctx context.Context) error {
 		s.instance.Metadata = store
 		s.stop = store.Close
 	default:
-		plans, ok := stated.New(s.spec.Name)
+		plans, ok := declarative.New(s.spec.Name)
 		if !ok {
 			return errors.ErrUnsupported
 		}

@@ -37,8 +37,8 @@ var (
 	ErrNewEpoch = errors.New("the client knows a later leader epoch")
 )
 
-// Led is the handle for a partition that this broker leads.
-type Led struct {
+// LeaderHandle is the handle for a partition that this broker leads.
+type LeaderHandle struct {
 	log   *commitlog.Partition
 	Epoch record.Epoch
 	Since record.Epoch // see commitlog.Fenced
@@ -51,18 +51,18 @@ type Led struct {
 const leaderWait = 500 * time.Millisecond
 
 // Lead returns a partition for an action. If this broker does not lead it, the error wraps commitlog.ErrNotLeader.
-func (c *Client) Lead(ctx context.Context, action Action, at At) (Led, *errcode.Error) {
+func (c *Client) Lead(ctx context.Context, action Action, at At) (LeaderHandle, *errcode.Error) {
 	t, err := c.topic(action, at.Topic)
 	if err == nil && action == Produce && t.IsRecording() {
 		err = c.Authorize(Produce, written(at.Topic, t)...)
 	}
 	if err != nil {
-		return Led{}, err
+		return LeaderHandle{}, err
 	}
 	return c.lead(ctx, t, at)
 }
 
-func (c *Client) lead(ctx context.Context, t *broker.Topic, at At) (l Led, err *errcode.Error) {
+func (c *Client) lead(ctx context.Context, t *broker.Topic, at At) (l LeaderHandle, err *errcode.Error) {
 	if at.Partition >= 0 && int32(at.Partition) < t.Meta.Partitions {
 		if a, ok := t.Assignment(int(at.Partition)); ok && int(a.Leader) != c.svc.opt.BrokerID {
 			return l, errNotLeader(at)
@@ -107,26 +107,26 @@ func errNotLeader(at At) *errcode.Error {
 }
 
 // Partition describes the partition.
-func (l Led) Partition() *handle.Partition { return handle.OfPartition(l.log) }
+func (l LeaderHandle) Partition() *handle.Partition { return handle.OfPartition(l.log) }
 
 // Produce queues the result of Admit. done gets the outcome, unless Produce returns an error.
-func (l Led) Produce(stop <-chan struct{}, b handle.Batches, done handle.Fenced) *errcode.Error {
+func (l LeaderHandle) Produce(stop <-chan struct{}, b handle.Batches, done handle.Fenced) *errcode.Error {
 	return l.log.Produce(stop, b, done)
 }
 
 // Admit checks a batch, and returns it as it is to be written. It also opens a compressed one, because a consumer of
 // Kafka cannot continue after a batch that it cannot read. A transactional batch needs Client.Enlist afterwards.
-func (l Led) Admit(ctx context.Context, b record.Batch) (handle.Batches, *errcode.Error) {
+func (l LeaderHandle) Admit(ctx context.Context, b record.Batch) (handle.Batches, *errcode.Error) {
 	return l.client.admitBatches(ctx, l.topic, b, request.BatchRules{BytesMax: l.topic.Set.KafkaBatchBytes(), OpensAll: true, AllowsTransactions: true})
 }
 
 // Producers describes the producers that the partition remembers.
-func (l Led) Producers(ctx context.Context) ([]commitlog.Producer, *errcode.Error) {
+func (l LeaderHandle) Producers(ctx context.Context) ([]commitlog.Producer, *errcode.Error) {
 	return l.log.DescribeProducers(ctx)
 }
 
 // Refresh makes the high watermark include everything that was acknowledged before the call.
-func (l Led) Refresh(ctx context.Context) *errcode.Error {
+func (l LeaderHandle) Refresh(ctx context.Context) *errcode.Error {
 	ctx, cancel := context.WithTimeout(ctx, refreshTime)
 	defer cancel()
 	if l.log.RefreshLeader(ctx) != nil { // a leader that its followers do not confirm
@@ -139,12 +139,12 @@ func (l Led) Refresh(ctx context.Context) *errcode.Error {
 }
 
 // Start returns the first offset for readers.
-func (l Led) Start(ctx context.Context) (record.Offset, *errcode.Error) {
+func (l LeaderHandle) Start(ctx context.Context) (record.Offset, *errcode.Error) {
 	return cursor.SeekBelow(ctx, l.log, address.Position{Kind: address.Earliest}, l.log.ReadBound(), 0)
 }
 
 // LocalStart returns the first offset that needs no bucket.
-func (l Led) LocalStart(ctx context.Context) (record.Offset, *errcode.Error) {
+func (l LeaderHandle) LocalStart(ctx context.Context) (record.Offset, *errcode.Error) {
 	if l.log.IsTiered() {
 		return l.log.Tiering().EvictedBelow(), nil
 	}
@@ -152,7 +152,7 @@ func (l Led) LocalStart(ctx context.Context) (record.Offset, *errcode.Error) {
 }
 
 // Uploaded returns the end of the records in the bucket, or -1 if it has none.
-func (l Led) Uploaded() (record.Offset, *errcode.Error) {
+func (l LeaderHandle) Uploaded() (record.Offset, *errcode.Error) {
 	cold := l.log.Tiering().Uploaded()
 	if cold == nil {
 		return -1, nil
@@ -167,7 +167,7 @@ func (l Led) Uploaded() (record.Offset, *errcode.Error) {
 }
 
 // End returns the read bound, or the high watermark for a reader of undecided transactions.
-func (l Led) End(uncommitted bool) record.Offset {
+func (l LeaderHandle) End(uncommitted bool) record.Offset {
 	if uncommitted {
 		return l.log.HighWatermark()
 	}
@@ -178,7 +178,7 @@ func (l Led) End(uncommitted bool) record.Offset {
 func WithSharedWait(ctx context.Context) context.Context { return tier.WithSharedWait(ctx) }
 
 // FirstSince returns the offset and the time of the first record below end that is not older than ms, or twice -1.
-func (l Led) FirstSince(ctx context.Context, ms int64, end record.Offset) (record.Offset, int64, *errcode.Error) {
+func (l LeaderHandle) FirstSince(ctx context.Context, ms int64, end record.Offset) (record.Offset, int64, *errcode.Error) {
 	if l.log.UsesTransactions() && !l.log.HasRemovals() {
 		return cursor.FirstStoredSince(ctx, l.log, ms, end)
 	}
@@ -186,7 +186,7 @@ func (l Led) FirstSince(ctx context.Context, ms int64, end record.Offset) (recor
 }
 
 // Youngest works like FirstSince for the largest time in the log.
-func (l Led) Youngest(ctx context.Context, end record.Offset) (off record.Offset, ms int64, err *errcode.Error) {
+func (l LeaderHandle) Youngest(ctx context.Context, end record.Offset) (off record.Offset, ms int64, err *errcode.Error) {
 	off, ms, err = l.FirstSince(ctx, 0, end)
 	for most := int64(math.MaxInt64); err == nil && off >= 0 && ms < most; {
 		middle := most - (most-ms)/2
@@ -203,7 +203,7 @@ func (l Led) Youngest(ctx context.Context, end record.Offset) (off record.Offset
 }
 
 // epochs returns where the leader epochs with records begin. A store need not keep that list.
-func (l Led) epochs(ctx context.Context) ([]storage.EpochStart, error) {
+func (l LeaderHandle) epochs(ctx context.Context) ([]storage.EpochStart, error) {
 	if log, ok := l.log.Log().(commitlog.ReplicaLog); ok {
 		if all, err := log.Epochs(ctx); !errors.Is(err, logio.ErrNotReplicated) {
 			return all, err
@@ -213,7 +213,7 @@ func (l Led) epochs(ctx context.Context) ([]storage.EpochStart, error) {
 }
 
 // EpochOf returns the leader epoch in which an offset was written, or AnyEpoch if that is unknown.
-func (l Led) EpochOf(ctx context.Context, off record.Offset) record.Epoch {
+func (l LeaderHandle) EpochOf(ctx context.Context, off record.Offset) record.Epoch {
 	epoch := AnyEpoch
 	all, _ := l.epochs(ctx)
 	for _, e := range all {
@@ -226,7 +226,7 @@ func (l Led) EpochOf(ctx context.Context, off record.Offset) record.Epoch {
 
 // EndOf returns the end of the records that were written up to a leader epoch, and the epoch of the last of them. With
 // it, a client finds out whether records that it has read were replaced. It returns twice -1 for an impossible epoch.
-func (l Led) EndOf(ctx context.Context, asked record.Epoch) (record.Epoch, record.Offset, *errcode.Error) {
+func (l LeaderHandle) EndOf(ctx context.Context, asked record.Epoch) (record.Epoch, record.Offset, *errcode.Error) {
 	end := l.log.Log().End() // before the list, which then has the epochs of all these records
 	all, err := l.epochs(ctx)
 	switch {

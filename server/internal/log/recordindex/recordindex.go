@@ -1,6 +1,6 @@
-// Package point reads single records. A reader of the log takes 64 KiB or a whole batch for that, and may have to ask the
+// Package recordindex reads single records. A reader of the log takes 64 KiB or a whole batch for that, and may have to ask the
 // storage plugin. So an Index remembers small pieces of what a reader has checked, with their places and checksums.
-package point
+package recordindex
 
 import (
 	"context"

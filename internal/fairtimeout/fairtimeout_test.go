@@ -1,6 +1,6 @@
 //go:build linux && !portable
 
-package patience
+package fairtimeout
 
 import (
 	"os/exec"

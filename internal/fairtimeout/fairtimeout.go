@@ -1,7 +1,7 @@
-// Package patience limits the wait for another process of the same machine, without blaming that process for a lack of
+// Package fairtimeout limits the wait for another process of the same machine, without blaming that process for a lack of
 // processor time. Time does not count while the process waits for a processor, or while the caller does. So a process
 // that is stopped, blocked or in an endless loop exceeds the limit, and one that is only starved does not.
-package patience
+package fairtimeout
 
 import (
 	"bytes"

@@ -1,8 +1,8 @@
-// Package together reads several subscriptions as one, for commands with several addresses.
+// Package multisub reads several subscriptions as one, for commands with several addresses.
 //
 // Records of one subscription keep their order; there is no order between subscriptions. A single subscription is read
 // directly, without another goroutine.
-package together
+package multisub
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package source
+package groupreader
 
 import (
 	"slices"
@@ -61,7 +61,7 @@ func (c *Cache) Clear() {
 }
 
 // Load makes a record of a Cache the current record, without moving the cursor or counting Pending.
-func (s *Source) Load(off record.Offset, r *record.Record) {
+func (s *Reader) Load(off record.Offset, r *record.Record) {
 	headers := append(s.Record.Headers[:0], r.Headers...) // the next read overwrites them
 	s.Record = *r
 	s.Record.Headers = headers

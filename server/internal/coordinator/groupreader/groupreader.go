@@ -1,5 +1,5 @@
-// Package source reads the records that a consumer group delivers, and counts those that follow.
-package source
+// Package groupreader reads the records that a consumer group delivers, and counts those that follow.
+package groupreader
 
 import (
 	"context"
@@ -16,8 +16,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
-// Source reads the records of one partition. One goroutine uses it. The zero value is ready.
-type Source struct {
+// Reader reads the records of one partition. One goroutine uses it. The zero value is ready.
+type Reader struct {
 	Cursor  cursor.Cursor
 	Record  record.Record // the record that was read last; valid until the next read
 	Offset  record.Offset
@@ -43,15 +43,15 @@ type counted struct {
 }
 
 // Release frees the buffers, and forgets the record.
-func (s *Source) Release() {
+func (s *Reader) Release() {
 	if s.Cursor.Partition() != nil {
 		s.Cursor.Release()
 	}
-	*s = Source{}
+	*s = Reader{}
 }
 
 // IsTrimmed reports whether the source reads log, and its next record is below the start.
-func (s *Source) IsTrimmed(log *commitlog.Partition) bool {
+func (s *Reader) IsTrimmed(log *commitlog.Partition) bool {
 	if log == nil || s.Cursor.Partition() != log {
 		return false
 	}
@@ -63,7 +63,7 @@ func (s *Source) IsTrimmed(log *commitlog.Partition) bool {
 }
 
 // Read reads the record at an offset or, from the log's new records, the next one that the filter selects.
-func (s *Source) Read(ctx context.Context, log *commitlog.Partition, at record.Offset, f Filter) error {
+func (s *Reader) Read(ctx context.Context, log *commitlog.Partition, at record.Offset, f Filter) error {
 	continues := s.Cursor.Offset() == at || s.isStalled && s.stalledAt == at
 	if s.Cursor.Partition() != log || !continues || s.Filter != f.Text {
 		s.Release()
@@ -90,7 +90,7 @@ func (s *Source) Read(ctx context.Context, log *commitlog.Partition, at record.O
 }
 
 // ReadBuffered reads like Read if no filter applies and the record is in memory. Otherwise it returns false.
-func (s *Source) ReadBuffered(log *commitlog.Partition, at record.Offset, f Filter) bool {
+func (s *Reader) ReadBuffered(log *commitlog.Partition, at record.Offset, f Filter) bool {
 	if f.Text != "" || s.Filter != "" || s.Cursor.Partition() != log || s.Cursor.Offset() != at {
 		return false
 	}
@@ -107,7 +107,7 @@ func (s *Source) ReadBuffered(log *commitlog.Partition, at record.Offset, f Filt
 }
 
 // count sets Pending without a filter. While nothing is removed, it only counts the difference to the last call.
-func (s *Source) count(log *commitlog.Partition, end record.Offset) {
+func (s *Reader) count(log *commitlog.Partition, end record.Offset) {
 	removed := log.Removed()
 	from := s.Offset + 1
 	last := s.counted
@@ -125,7 +125,7 @@ func (s *Source) count(log *commitlog.Partition, end record.Offset) {
 
 // ReadCopy reads the record at an offset from its dead letter. Without an error, Loaded is false if that was deleted.
 // The error may be deadletter.ErrReplaced.
-func (s *Source) ReadCopy(ctx context.Context, b *broker.Broker, groupName string, at record.Offset, c *group.Copy) error {
+func (s *Reader) ReadCopy(ctx context.Context, b *broker.Broker, groupName string, at record.Offset, c *group.Copy) error {
 	s.Loaded = false
 	log, err := deadletter.Open(ctx, b, *c)
 	if log == nil {

@@ -1,7 +1,7 @@
-// Package stated has the partitioners whose strategy a plan can state, as plugins: they lend a plan of the kind that is
+// Package declarative has the partitioners whose strategy a plan can state, as plugins: they lend a plan of the kind that is
 // their name, and are never asked about a record. What each kind does with a key stands at its constant in
 // protocol/partition. A strategy that no kind states is called instead; see package jump. Nothing here keeps state.
-package stated
+package declarative
 
 import (
 	"cmp"
