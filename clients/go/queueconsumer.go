@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/wake"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -390,7 +391,7 @@ func (c *QueueConsumer) finish(err error) {
 	c.mu.Lock()
 	c.final = err
 	c.mu.Unlock()
-	signal(c.wake)
+	wake.Raise(c.wake)
 }
 
 // report queues an error after which the consumer continues.
@@ -398,14 +399,7 @@ func (c *QueueConsumer) report(err error) {
 	c.mu.Lock()
 	c.notices = append(c.notices, err)
 	c.mu.Unlock()
-	signal(c.wake)
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
+	wake.Raise(c.wake)
 }
 
 // Message implements link.Handler.
@@ -449,7 +443,7 @@ func (r *QueueRecord) size() int { return len(r.Key) + len(r.Value) + requestOve
 // Drained implements link.Handler.
 func (l *queueLink) Drained() error {
 	c := l.consumer
-	signal(c.wake)
+	wake.Raise(c.wake)
 	for l.fence == nil && c.isFull() {
 		select {
 		case <-c.room:
@@ -568,7 +562,7 @@ func (c *QueueConsumer) take(limit int, now time.Time) (_ []QueueRecord, final b
 			c.seen = some[i].reply
 		}
 	}
-	signal(c.room)
+	wake.Raise(c.room)
 	return some, false, nil
 }
 

@@ -34,7 +34,7 @@ func ParseAdmin(cmd *line.Command) (request.Admin, *errcode.Error) {
 	}
 	c := subcommand{verb: cmd.Verb}
 	if len(args) > 0 {
-		c.word = strings.ToUpper(request.Clip(args[0]))
+		c.word = strings.ToUpper(errcode.Clip(args[0]))
 		c.args = args[1:]
 	}
 	switch cmd.Verb {

@@ -20,7 +20,7 @@ func ParseBackup(cmd *line.Command) (r request.Backup, err *errcode.Error) {
 	c := subcommand{verb: cmd.Verb}
 	for i, arg := range cmd.Args {
 		if i == 0 {
-			c.word = strings.ToUpper(request.Clip(string(arg)))
+			c.word = strings.ToUpper(errcode.Clip(string(arg)))
 		} else {
 			c.args = append(c.args, string(arg))
 		}
@@ -84,7 +84,7 @@ func parseBackupChanges(c subcommand) (r request.BackupChanges, _ *errcode.Error
 		return r, c.miscounted(usage)
 	}
 	refuse := func(arg string) *errcode.Error {
-		return errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not an argument of %s", request.Clip(arg), c), "use BACKUP CHANGES "+usage)
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not an argument of %s", errcode.Clip(arg), c), "use BACKUP CHANGES "+usage)
 	}
 	after, err := strconv.ParseUint(c.args[0], 10, 63)
 	if err != nil {
@@ -118,17 +118,17 @@ func parseBackupDeleted(c subcommand) (request.BackupDeleted, *errcode.Error) {
 	}
 	if c.args[0] != backup.DeletedTopic && c.args[0] != backup.DeletedGroup && c.args[0] != backup.DeletedUser {
 		return request.BackupDeleted{}, errcode.New(errcode.BadArgs,
-			fmt.Sprintf("%q is not topic, group or user", request.Clip(c.args[0])), "use BACKUP DELETED "+usage)
+			fmt.Sprintf("%q is not topic, group or user", errcode.Clip(c.args[0])), "use BACKUP DELETED "+usage)
 	}
 	return request.BackupDeleted{Kind: c.args[0], Name: c.args[1], ID: c.args[2]}, nil
 }
 
 // ParseRestore parses RESTORE.
 func ParseRestore(cmd *line.Command) (request.Restore, *errcode.Error) {
-	r := request.Restore{Word: strings.ToUpper(request.Clip(string(cmd.Args[0]))), Body: cmd.Payload}
+	r := request.Restore{Word: strings.ToUpper(errcode.Clip(string(cmd.Args[0]))), Body: cmd.Payload}
 	held, err := strconv.ParseUint(string(cmd.Args[1]), 10, 31)
 	if err != nil {
-		return r, badArgs(cmd.Verb, "%q is not a number of bytes", request.Clip(string(cmd.Args[1])))
+		return r, badArgs(cmd.Verb, "%q is not a number of bytes", errcode.Clip(string(cmd.Args[1])))
 	}
 	r.Held = int(held)
 	if r.Held > request.RestoreBytesMax-len(r.Body) {

@@ -26,12 +26,12 @@ func ParseBegin(cmd *line.Command) (request.Begin, *errcode.Error) {
 		case key == "timeout":
 			d, err := address.ParseDuration(value)
 			if err != nil || d <= 0 {
-				return r, errcode.New(errcode.BadArgs, fmt.Sprintf("timeout %q is not a time", request.Clip(value)),
+				return r, errcode.New(errcode.BadArgs, fmt.Sprintf("timeout %q is not a time", errcode.Clip(value)),
 					"write a number and a unit, such as timeout=10s")
 			}
 			r.Timeout = d
 		default:
-			return r, badArgs(line.Begin, "%q is not an option of BEGIN", request.Clip(arg))
+			return r, badArgs(line.Begin, "%q is not an option of BEGIN", errcode.Clip(arg))
 		}
 	}
 	if r.After != 0 && r.ID == "" {

@@ -59,11 +59,11 @@ func (c subcommand) bucketArgs(usage string) (namedArgs, *errcode.Error) {
 			name = required[i]
 			value = arg
 		} else if !isOption || !strings.Contains(usage, "["+name+"=") {
-			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%s has no option %q", c, request.Clip(arg)), fmt.Sprintf("use %s %s", c, usage))
+			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%s has no option %q", c, errcode.Clip(arg)), fmt.Sprintf("use %s %s", c, usage))
 		}
 		text, err := url.PathUnescape(value)
 		if err != nil {
-			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%q has a wrong escape", request.Clip(arg)), "write %20 for a space and %25 for %")
+			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%q has a wrong escape", errcode.Clip(arg)), "write %20 for a space and %25 for %")
 		}
 		all[name] = text
 	}

@@ -66,7 +66,7 @@ func readFetchArgs(f *request.Fetch, args [][]byte) *errcode.Error {
 		case err != nil:
 			return err
 		case addr.Partition == partition.None || addr.Position.Kind == address.None:
-			return errcode.New(errcode.BadAddress, fmt.Sprintf("%q names no partition or no offset", request.Clip(arg)), "use "+line.Fetch.Usage())
+			return errcode.New(errcode.BadAddress, fmt.Sprintf("%q names no partition or no offset", errcode.Clip(arg)), "use "+line.Fetch.Usage())
 		}
 		f.Items = append(f.Items, request.FetchItem{Topic: string(addr.Topic), Partition: addr.Partition, Position: addr.Position})
 	}
@@ -86,7 +86,7 @@ func setFetchOption(f *request.Fetch, key, value string) *errcode.Error {
 		err = errors.New("unknown")
 	}
 	if err != nil {
-		return errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not an option of FETCH", request.Clip(key+"="+value)), "use "+line.Fetch.Usage())
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not an option of FETCH", errcode.Clip(key+"="+value)), "use "+line.Fetch.Usage())
 	}
 	return nil
 }

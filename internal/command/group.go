@@ -59,7 +59,7 @@ func (c subcommand) nameAndOption(option string) (name string, isSet bool, _ *er
 	case n == 1 || n == 2 && c.args[1] == option:
 		return c.args[0], n == 2, nil
 	case n == 2:
-		return "", false, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not known", request.Clip(c.args[1])), "use "+c.String()+" "+usage)
+		return "", false, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not known", errcode.Clip(c.args[1])), "use "+c.String()+" "+usage)
 	}
 	return "", false, c.miscounted(usage)
 }

@@ -3,7 +3,6 @@ package command
 import (
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
@@ -105,7 +104,7 @@ func Help(cmd *line.Command) (string, *errcode.Error) {
 			if near := line.Nearest(verb); near != line.Unknown {
 				hint = "did you mean " + near.String() + "? " + hint
 			}
-			return "", errcode.New(errcode.BadVerb, "there is no verb "+string(request.Clip(verb)), hint)
+			return "", errcode.New(errcode.BadVerb, "there is no verb "+string(errcode.Clip(verb)), hint)
 		}
 	}
 	var text strings.Builder

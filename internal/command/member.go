@@ -31,12 +31,12 @@ func ParseJoin(cmd *line.Command) (r request.Join, _ *errcode.Error) {
 		case key == "session":
 			d, err := address.ParseDuration(value)
 			if err != nil || d <= 0 {
-				return r, errcode.New(errcode.BadArgs, fmt.Sprintf("session %q is not a time", request.Clip(value)),
+				return r, errcode.New(errcode.BadArgs, fmt.Sprintf("session %q is not a time", errcode.Clip(value)),
 					"write a number and a unit, such as session=10s")
 			}
 			r.Session = d
 		default:
-			return r, badArgs(line.Join, "%q is not an option of JOIN", request.Clip(arg))
+			return r, badArgs(line.Join, "%q is not an option of JOIN", errcode.Clip(arg))
 		}
 	}
 	return r, nil
@@ -46,7 +46,7 @@ func ParseJoin(cmd *line.Command) (r request.Join, _ *errcode.Error) {
 func ParseGeneration(arg []byte) (group.Generation, *errcode.Error) {
 	n, err := strconv.ParseUint(string(arg), 10, 63)
 	if err != nil {
-		return 0, errcode.New(errcode.BadArgs, fmt.Sprintf("generation %q is not a number", request.Clip(arg)),
+		return 0, errcode.New(errcode.BadArgs, fmt.Sprintf("generation %q is not a number", errcode.Clip(arg)),
 			"send the number of the newest ASSIGN or REVOKE")
 	}
 	return group.Generation(n), nil
@@ -73,7 +73,7 @@ func ParsePositions(args [][]byte) (all []group.Position, _ *errcode.Error) {
 		case err != nil:
 			return nil, err
 		case addr.Partition == partition.None || addr.Position.Kind != address.Offset:
-			return nil, errcode.New(errcode.BadAddress, fmt.Sprintf("%q names no partition or no offset", request.Clip(arg)), "use "+line.Commit.Usage())
+			return nil, errcode.New(errcode.BadAddress, fmt.Sprintf("%q names no partition or no offset", errcode.Clip(arg)), "use "+line.Commit.Usage())
 		}
 		all = append(all, group.Position{Partition: group.Partition{Topic: string(addr.Topic), ID: addr.Partition}, Next: record.Offset(addr.Position.N)})
 	}

@@ -47,7 +47,7 @@ func (c subcommand) parsePromote() (r request.Promote, _ *errcode.Error) {
 		case key == "waited" && err == nil && waited >= 0:
 			r.Waited = waited
 		default:
-			return r, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not an option of %s", request.Clip(arg), c), "use MIRROR PROMOTE "+usage)
+			return r, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not an option of %s", errcode.Clip(arg), c), "use MIRROR PROMOTE "+usage)
 		}
 	}
 	return r, nil

@@ -49,7 +49,7 @@ func (c subcommand) parseMove() (request.Admin, *errcode.Error) {
 		}
 		named = named || !isOption
 		if !ok {
-			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%s does not take %q", c, request.Clip(arg)), "use "+c.String()+" "+usage)
+			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%s does not take %q", c, errcode.Clip(arg)), "use "+c.String()+" "+usage)
 		}
 	}
 	if usage[0] == '<' && !named || r.Action == request.MoveOne && r.To == nil {

@@ -67,7 +67,7 @@ func CheckReplyTo(reply []byte, o *Options) *errcode.Error {
 	if reply == nil || o.Library || IsSubject(reply) {
 		return nil
 	}
-	return errcode.New(errcode.BadAddress, fmt.Sprintf("the reply-to %q is not a subject without wildcards", request.Clip(reply)),
+	return errcode.New(errcode.BadAddress, fmt.Sprintf("the reply-to %q is not a subject without wildcards", errcode.Clip(reply)),
 		"name the one subject for replies")
 }
 
@@ -97,7 +97,7 @@ func ParseProduce(cmd *line.Command) (r request.Produce, fault *errcode.Error) {
 	r = request.Produce{Batches: cmd.Payload, Plan: -1, Chain: -1}
 	for _, arg := range cmd.Args[1:] {
 		if !setProduceOption(&r, string(arg)) && fault == nil {
-			fault = badArgs(line.Produce, "%q is not an option of PRODUCE", request.Clip(arg))
+			fault = badArgs(line.Produce, "%q is not an option of PRODUCE", errcode.Clip(arg))
 		}
 	}
 	addr, err := address.Parse(cmd.Args[0])

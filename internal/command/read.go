@@ -34,7 +34,7 @@ func ParseGet(cmd *line.Command, literal bool) (r Get, err *errcode.Error) {
 	}
 	n, bad := strconv.ParseUint(string(cmd.Args[1]), 10, 31)
 	if bad != nil || n == 0 {
-		return r, badArgs(line.Get, "count %q is not a number from 1", request.Clip(cmd.Args[1]))
+		return r, badArgs(line.Get, "count %q is not a number from 1", errcode.Clip(cmd.Args[1]))
 	}
 	r.Count = int(n)
 	return r, nil
@@ -57,7 +57,7 @@ func ParseSub(cmd *line.Command, literal bool) (r request.Sub, err *errcode.Erro
 	r.From, err = request.ReadAddress(bytes.Clone(cmd.Args[0]), literal)
 	if err == nil && !address.ValidSubject(r.From.Topic) {
 		err = errcode.Wrap(errcode.BadAddress, ErrBadSubject,
-			fmt.Sprintf("%q is not a subject", request.Clip(r.From.Topic)), "join tokens with single dots; > must come last")
+			fmt.Sprintf("%q is not a subject", errcode.Clip(r.From.Topic)), "join tokens with single dots; > must come last")
 	}
 	return r, err
 }
@@ -84,7 +84,7 @@ func ParseUnsub(cmd *line.Command) (r Unsub, _ *errcode.Error) {
 	}
 	n, err := strconv.ParseUint(string(cmd.Args[1]), 10, 31)
 	if err != nil {
-		return r, badArgs(line.Unsub, "max %q is not a number", request.Clip(cmd.Args[1]))
+		return r, badArgs(line.Unsub, "max %q is not a number", errcode.Clip(cmd.Args[1]))
 	}
 	r.Max = int(n)
 	return r, nil

@@ -15,7 +15,7 @@ func (c subcommand) parseSchedule() (request.Admin, *errcode.Error) {
 	case c.word == "LIST" && len(c.args) == 2:
 		from, err := strconv.ParseUint(c.args[1], 10, 63)
 		if err != nil {
-			return nil, badArgs(c.verb, "%q is not an offset", request.Clip(c.args[1]))
+			return nil, badArgs(c.verb, "%q is not an offset", errcode.Clip(c.args[1]))
 		}
 		return request.ListSchedules{Stream: c.args[0], From: record.Offset(from)}, nil
 	case c.word == "LIST":

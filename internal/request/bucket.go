@@ -58,7 +58,7 @@ type (
 func ParseOptionalNumber(option, text string) (int64, *errcode.Error) {
 	n, err := strconv.ParseUint(cmp.Or(text, "0"), 10, 63)
 	if err != nil {
-		return 0, errcode.New(errcode.BadArgs, fmt.Sprintf("%s is %q", option, Clip(text)), "write a number")
+		return 0, errcode.New(errcode.BadArgs, fmt.Sprintf("%s is %q", option, errcode.Clip(text)), "write a number")
 	}
 	return int64(n), nil
 }

@@ -92,7 +92,7 @@ func ParseAlterGroup(name string, settings []string) (AlterGroup, *errcode.Error
 	for _, text := range settings {
 		key, value, ok := strings.Cut(text, "=")
 		if !ok {
-			return r, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not a setting", Clip(text)), "write key=value, such as start=latest")
+			return r, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not a setting", errcode.Clip(text)), "write key=value, such as start=latest")
 		}
 		r.Settings = append(r.Settings, Setting{key, value})
 	}
@@ -118,7 +118,7 @@ func (r *Seek) AddAddresses(texts []string, hint string) *errcode.Error {
 			return err
 		}
 		if addr.Position.Kind == address.None {
-			return errcode.New(errcode.BadAddress, fmt.Sprintf("%q has no position", Clip(text)), hint)
+			return errcode.New(errcode.BadAddress, fmt.Sprintf("%q has no position", errcode.Clip(text)), hint)
 		}
 		r.To = append(r.To, addr)
 	}

@@ -63,7 +63,7 @@ func ParseBrokers(text string) (ids []int32, ok bool) {
 func ParseBroker(text string) (int32, *errcode.Error) {
 	id, err := strconv.ParseUint(text, 10, 31)
 	if err != nil {
-		return AnyBroker, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not a broker ID", Clip(text)), "CLUSTER INFO shows the brokers")
+		return AnyBroker, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not a broker ID", errcode.Clip(text)), "CLUSTER INFO shows the brokers")
 	}
 	return int32(id), nil
 }

@@ -27,11 +27,11 @@ func (r *Sub) CheckPosition(isStored bool) *errcode.Error {
 	switch {
 	case r.IsBare():
 	case !isStored:
-		return errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a live subject and has neither partitions nor positions", Clip(r.From.Topic)),
+		return errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a live subject and has neither partitions nor positions", errcode.Clip(r.From.Topic)),
 			"subscribe to the bare subject, or to a topic")
 	case r.Queue != "":
 		return errcode.New(errcode.NotSupported,
-			fmt.Sprintf("group %s cannot begin at %s: a group reads whole topics, from its committed offsets", Clip(r.Queue), Clip(r.Text)),
+			fmt.Sprintf("group %s cannot begin at %s: a group reads whole topics, from its committed offsets", errcode.Clip(r.Queue), errcode.Clip(r.Text)),
 			"name the bare topic; GROUP SEEK resets the offsets")
 	}
 	return nil

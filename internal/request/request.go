@@ -11,12 +11,9 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
-// Clip limits how much of a client's input is repeated in an error.
-func Clip[T string | []byte](s T) T { return s[:min(len(s), 64)] }
-
 // UnknownTopic returns the error for a topic that does not exist.
 func UnknownTopic[T string | []byte](name T) *errcode.Error {
-	return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", Clip(name)),
+	return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", errcode.Clip(name)),
 		"create it with TOPIC CREATE, or check with TOPIC LIST")
 }
 
@@ -41,7 +38,7 @@ func JSONFault(err error) string {
 	var syntax *json.SyntaxError
 	switch {
 	case errors.As(err, &kind) && kind.Field != "":
-		return fmt.Sprintf("the value of %q is of the wrong kind: %s", Clip(kind.Field), Clip(kind.Value))
+		return fmt.Sprintf("the value of %q is of the wrong kind: %s", errcode.Clip(kind.Field), errcode.Clip(kind.Value))
 	case errors.As(err, &kind):
 		return "expected an object, but got: " + kind.Value
 	case errors.As(err, &syntax):

@@ -46,7 +46,7 @@ func ParseAttach(source string, takesOver bool, options []string) (Attach, *errc
 		case key == "dry_run" && takesOver:
 			r.DryRun, err = parseFlag(key, value)
 		default:
-			err = errcode.New(errcode.BadArgs, fmt.Sprintf("option %q is unknown", Clip(key)),
+			err = errcode.New(errcode.BadArgs, fmt.Sprintf("option %q is unknown", errcode.Clip(key)),
 				"there is as=<name>, and for a takeover discard_local=true and dry_run=true")
 		}
 		if err != nil {

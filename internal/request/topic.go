@@ -164,7 +164,7 @@ func ParseAlterTopic(name string, settings []string) (AlterTopic, *errcode.Error
 func partitionCount(value string) (int32, *errcode.Error) {
 	n, err := strconv.ParseUint(value, 10, 31) // digits only
 	if err != nil || n < 1 || n > partition.CountMax {
-		return 0, errcode.New(errcode.BadSetting, fmt.Sprintf("partitions=%s is out of range", Clip(value)),
+		return 0, errcode.New(errcode.BadSetting, fmt.Sprintf("partitions=%s is out of range", errcode.Clip(value)),
 			fmt.Sprintf("choose 1 to %d", partition.CountMax))
 	}
 	return int32(n), nil
@@ -173,7 +173,7 @@ func partitionCount(value string) (int32, *errcode.Error) {
 func cutSetting(text string) (key, value string, _ *errcode.Error) {
 	key, value, ok := strings.Cut(text, "=")
 	if !ok {
-		return "", "", errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not a setting", Clip(text)), "write key=value")
+		return "", "", errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not a setting", errcode.Clip(text)), "write key=value")
 	}
 	return key, value, nil
 }
@@ -188,7 +188,7 @@ func checkPlugin(key, name string) *errcode.Error {
 
 func parseFlag(key, value string) (bool, *errcode.Error) {
 	if value != "true" && value != "false" {
-		return false, errcode.New(errcode.BadSetting, fmt.Sprintf("%s=%s is out of range", key, Clip(value)), "choose true or false")
+		return false, errcode.New(errcode.BadSetting, fmt.Sprintf("%s=%s is out of range", key, errcode.Clip(value)), "choose true or false")
 	}
 	return value == "true", nil
 }

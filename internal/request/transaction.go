@@ -46,7 +46,8 @@ func ParseTransaction(id, serial string) (t Transaction, err *errcode.Error) {
 func ParseSerial(text string) (int32, *errcode.Error) {
 	n, err := strconv.ParseInt(text, 10, 32)
 	if err != nil || n < 1 {
-		return 0, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not a transaction serial number", Clip(text)), "use a number from 1 on, or leave it out")
+		what := fmt.Sprintf("%q is not a transaction serial number", errcode.Clip(text))
+		return 0, errcode.New(errcode.BadArgs, what, "use a number from 1 on, or leave it out")
 	}
 	return int32(n), nil
 }

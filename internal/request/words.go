@@ -105,7 +105,7 @@ func (r *Move) words() []string {
 func CheckWords(words ...string) *errcode.Error {
 	for _, word := range words {
 		if word == "" || strings.ContainsFunc(word, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
-			return errcode.New(errcode.BadArgs, fmt.Sprintf("%q is empty, or has a space or a control character", Clip(word)),
+			return errcode.New(errcode.BadArgs, fmt.Sprintf("%q is empty, or has a space or a control character", errcode.Clip(word)),
 				"write names and values without them")
 		}
 	}

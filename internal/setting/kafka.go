@@ -206,9 +206,9 @@ func (c KafkaChange) Setting() string {
 // String returns a short text for the audit log.
 func (c KafkaChange) String() string {
 	if c.Op == KafkaDelete {
-		return "-" + clip(c.Name)
+		return "-" + errcode.Clip(c.Name)
 	}
-	return clip(c.Name) + map[KafkaOp]string{KafkaAppend: "+", KafkaSubtract: "-"}[c.Op] + "=" + clip(c.Value)
+	return errcode.Clip(c.Name) + map[KafkaOp]string{KafkaAppend: "+", KafkaSubtract: "-"}[c.Op] + "=" + errcode.Clip(c.Value)
 }
 
 // ChangeKafka applies changes. With replace, all other configurations get their defaults; settings that Kafka lacks stay.
@@ -272,7 +272,7 @@ func findKafkaKey(name string) (*kafkaKey, *errcode.Error) {
 	if i := slices.IndexFunc(kafkaKeys, func(k kafkaKey) bool { return k.name == name }); i >= 0 {
 		return &kafkaKeys[i], nil
 	}
-	return nil, errcode.New(errcode.BadSetting, fmt.Sprintf("the configuration %q is unknown", clip(name)),
+	return nil, errcode.New(errcode.BadSetting, fmt.Sprintf("the configuration %q is unknown", errcode.Clip(name)),
 		"use a topic configuration that Apache Kafka supports")
 }
 
@@ -324,7 +324,7 @@ func (k *kafkaKey) normalize(given string) (string, *errcode.Error) {
 		}
 	}
 	if hint != "" {
-		return "", errcode.New(errcode.BadSetting, fmt.Sprintf("%s=%s is not allowed", k.name, clip(given)), hint)
+		return "", errcode.New(errcode.BadSetting, fmt.Sprintf("%s=%s is not allowed", k.name, errcode.Clip(given)), hint)
 	}
 	return value, nil
 }

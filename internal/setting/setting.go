@@ -142,7 +142,7 @@ func (t *Topic) Set(key, value string) *errcode.Error {
 	if k, err := findKafkaKey(key); err == nil && k.setting != "" {
 		fix = "that is the Kafka name; use " + k.setting
 	}
-	return errcode.New(errcode.BadSetting, fmt.Sprintf("setting %q is unknown", clip(key)), fix)
+	return errcode.New(errcode.BadSetting, fmt.Sprintf("setting %q is unknown", errcode.Clip(key)), fix)
 }
 
 // Show is every setting as JSON shows it: sizes as numbers of bytes, times with units. Subjects are left out if there are none.
@@ -360,6 +360,3 @@ func bytesOf(value string) (int64, bool) {
 	n, err := address.ParseBytes(value)
 	return n, err == nil
 }
-
-// clip limits how much of a client's input is repeated in an error.
-func clip(s string) string { return s[:min(len(s), 64)] }

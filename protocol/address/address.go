@@ -84,7 +84,7 @@ func Parse(field []byte) (Address, error) {
 		}
 		n, ok := parseDecimal(id)
 		if !ok || n > int64(1<<31-1) {
-			return Address{}, bad(field, fmt.Sprintf("has the partition %q, which is not a number", clip(id)),
+			return Address{}, bad(field, fmt.Sprintf("has the partition %q, which is not a number", errcode.Clip(id)),
 				"write topic/partition, with a partition from 0")
 		}
 		a.Partition, rest = partition.ID(n), after
@@ -92,7 +92,7 @@ func Parse(field []byte) (Address, error) {
 	if len(rest) > 0 { // the rest begins with @
 		var fault, hint string
 		if a.Position, fault, hint = parsePosition(rest[1:]); fault != "" {
-			return Address{}, bad(field, fmt.Sprintf("has the position %q, which %s", clip(rest[1:]), fault), hint)
+			return Address{}, bad(field, fmt.Sprintf("has the position %q, which %s", errcode.Clip(rest[1:]), fault), hint)
 		}
 	}
 	return a, nil
@@ -201,7 +201,7 @@ func ParsePosition(s string) (Position, error) {
 	s = strings.TrimPrefix(s, "@")
 	p, fault, hint := parsePosition([]byte(s))
 	if fault != "" {
-		return Position{}, errcode.New(errcode.BadAddress, fmt.Sprintf("position %q %s", clip(s), fault), hint)
+		return Position{}, errcode.New(errcode.BadAddress, fmt.Sprintf("position %q %s", errcode.Clip(s), fault), hint)
 	}
 	return p, nil
 }
@@ -217,7 +217,7 @@ func parsePosition(pos []byte) (p Position, fault, hint string) {
 		if at, ok := timestamp.Parse(pos); ok {
 			return Position{Kind: Time, N: int64(at)}, "", ""
 		}
-		if _, ok := timestamp.Parse(append(bytes.Clone(clip(pos)), 'Z')); ok {
+		if _, ok := timestamp.Parse(append(bytes.Clone(errcode.Clip(pos)), 'Z')); ok {
 			return Position{}, "has no time zone", "add Z for UTC, or an offset from it such as +01:00"
 		}
 	case len(pos) > 0 && pos[0] == '-':
@@ -268,8 +268,5 @@ func parseDecimal[T string | []byte](s T) (int64, bool) {
 }
 
 func bad(field []byte, what, hint string) *errcode.Error {
-	return errcode.New(errcode.BadAddress, fmt.Sprintf("address %q %s", clip(field), what), hint)
+	return errcode.New(errcode.BadAddress, fmt.Sprintf("address %q %s", errcode.Clip(field), what), hint)
 }
-
-// clip limits how much of a peer's input is repeated in an error.
-func clip[T string | []byte](s T) T { return s[:min(len(s), 64)] }

@@ -57,17 +57,17 @@ func ValidPlainTopic(name string) error {
 	case flawEmpty:
 		what = "a topic's name is empty"
 	case flawLong:
-		what = fmt.Sprintf("topic name %q… has %d bytes", clip(name), len(name))
+		what = fmt.Sprintf("topic name %q… has %d bytes", errcode.Clip(name), len(name))
 	case flawToken:
-		what = fmt.Sprintf("topic name %q has an empty token", clip(name))
+		what = fmt.Sprintf("topic name %q has an empty token", errcode.Clip(name))
 	case flawByte:
-		what = fmt.Sprintf("topic name %q has a character that is not allowed", clip(name))
+		what = fmt.Sprintf("topic name %q has a character that is not allowed", errcode.Clip(name))
 	case flawReserved:
 		return errcode.New(errcode.BadName, fmt.Sprintf("topic name %q is reserved", name), "choose another name")
 	case flawOurs:
-		return errcode.New(errcode.BadName, fmt.Sprintf("topic name %q begins with __", clip(name)), "choose another name, or create the topic first")
+		return errcode.New(errcode.BadName, fmt.Sprintf("topic name %q begins with __", errcode.Clip(name)), "choose another name, or create the topic first")
 	case flawInbox:
-		return errcode.New(errcode.BadName, fmt.Sprintf("topic name %q begins with _INBOX.", clip(name)),
+		return errcode.New(errcode.BadName, fmt.Sprintf("topic name %q begins with _INBOX.", errcode.Clip(name)),
 			"choose another name: these are for replies and never stored")
 	}
 	return errcode.New(errcode.BadName, what, nameHint)

@@ -52,7 +52,7 @@ func (o outcome) describe(text string) string {
 func ParseBytes(s string) (int64, error) {
 	n, f := parseBytes(s)
 	if f != fine {
-		return 0, errcode.New(errcode.BadSetting, fmt.Sprintf("size %q %s", clip(s), f.describe(s)), bytesHint(s))
+		return 0, errcode.New(errcode.BadSetting, fmt.Sprintf("size %q %s", errcode.Clip(s), f.describe(s)), bytesHint(s))
 	}
 	return n, nil
 }
@@ -92,7 +92,7 @@ func parseBytes(s string) (int64, outcome) {
 func ParseDuration(s string) (time.Duration, error) {
 	d, f := parseDuration(s)
 	if f != fine {
-		return 0, errcode.New(errcode.BadSetting, fmt.Sprintf("time %q %s", clip(s), f.describe(s)), durationHint(s))
+		return 0, errcode.New(errcode.BadSetting, fmt.Sprintf("time %q %s", errcode.Clip(s), f.describe(s)), durationHint(s))
 	}
 	return d, nil
 }
@@ -176,7 +176,7 @@ func SettingError(key, value, bounds string) *errcode.Error {
 			what, hint = f.describe(value), bytesHint(value)+": "+hint
 		}
 	}
-	return errcode.New(errcode.BadSetting, fmt.Sprintf("%s=%s %s", key, clip(value), what), hint)
+	return errcode.New(errcode.BadSetting, fmt.Sprintf("%s=%s %s", key, errcode.Clip(value), what), hint)
 }
 
 // bytesHint explains how to write a size, with the probably intended one as an example.
@@ -206,7 +206,7 @@ func durationHint(s string) string {
 // returns "" if s does not look like a value or is too long.
 func respell(s string, names map[string]string) string {
 	var b strings.Builder
-	if s != clip(s) {
+	if s != errcode.Clip(s) {
 		return ""
 	}
 	for s = strings.ToLower(strings.ReplaceAll(s, " ", "")); s != ""; {

@@ -277,3 +277,6 @@ func clean(s string) string {
 		return r
 	}, s)
 }
+
+// Clip limits how much of a client's input is repeated in an error.
+func Clip[T string | []byte](s T) T { return s[:min(len(s), 64)] }

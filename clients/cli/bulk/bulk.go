@@ -26,11 +26,12 @@ import (
 // Patience bounds how long a record is tried: long enough for a restart of a large server.
 const Patience = 2 * time.Minute
 
+// retryPauses separate the tries of a single record.
+var retryPauses = backoff.Backoff{Min: 50 * time.Millisecond, Max: 2 * time.Second}
+
 const (
 	// bufferBytes limits the records without a result. It is enough to keep a server busy.
 	bufferBytes = 16 << 20
-	// The pauses between two tries of a single record.
-	pauseMin, pauseMax = 50 * time.Millisecond, 2 * time.Second
 	// answerPatience is how long an interrupted run waits for an answer.
 	answerPatience = 2 * time.Second
 	// around is an upper bound for the overhead of a batch with one record.
@@ -236,7 +237,7 @@ func (p *Publisher) single(ctx context.Context, to string, m *trunkline.Message,
 			"is too large for its message.bytes; make the topic with trunkline topic create, or raise message.bytes", trunkline.ErrInvalid, name)
 	}
 	end := time.Now().Add(Patience)
-	for pause := pauseMin; ; pause = min(2*pause, pauseMax) {
+	for try := 1; ; try++ {
 		ack, err := p.publish(ctx, to, m)
 		if err == nil || !mayPass(err) || ctx.Err() != nil || time.Now().After(end) {
 			done(ack, err)
@@ -245,7 +246,7 @@ func (p *Publisher) single(ctx context.Context, to string, m *trunkline.Message,
 		if errors.Is(err, trunkline.ErrOutcomeUnknown) {
 			p.repeated.Add(1)
 		}
-		_ = backoff.Sleep(ctx, pause) // the loop checks ctx
+		_ = retryPauses.Wait(ctx, try) // the loop checks ctx
 	}
 }
 

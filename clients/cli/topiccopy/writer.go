@@ -23,9 +23,11 @@ const (
 	// one batch per request, so smaller batches are joined.
 	joinedBytesMax = requestBytes / 4
 	// patience bounds how long a request is tried: long enough for a restart of a server.
-	patience           = 2 * time.Minute
-	pauseMin, pauseMax = 50 * time.Millisecond, 2 * time.Second
+	patience = 2 * time.Minute
 )
+
+// retryPauses separate the tries of a request.
+var retryPauses = backoff.Backoff{Min: 50 * time.Millisecond, Max: 2 * time.Second}
 
 // noProducer is the producer id at a server without idempotent producers.
 const noProducer = -1
@@ -157,7 +159,7 @@ func (w *writer) send(ctx context.Context, id trunkline.PartitionID, b record.Ba
 	where := fmt.Sprintf("%s/%d", w.copy.Destination, id)
 	next := w.next[id]
 	end := time.Now().Add(patience)
-	for pause := pauseMin; ; pause = min(2*pause, pauseMax) {
+	for try := 1; ; try++ {
 		ack, err := w.produce(ctx, where, b, next)
 		if err == nil && ack.Offset != next {
 			return fmt.Errorf("%s@%d: %w", where, next, errForeign)
@@ -175,7 +177,7 @@ func (w *writer) send(ctx context.Context, id trunkline.PartitionID, b record.Ba
 		if !mayPass(err) || ctx.Err() != nil || time.Now().After(end) {
 			return err
 		}
-		if err := backoff.Sleep(ctx, pause); err != nil {
+		if err := retryPauses.Wait(ctx, try); err != nil {
 			return err
 		}
 	}

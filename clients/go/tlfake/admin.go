@@ -77,7 +77,7 @@ func (c *conn) carryOut(r any) (any, *errcode.Error) {
 	case request.ListBridges:
 		return answer.Bridges{Bridges: []answer.Bridge{}}, nil
 	case request.BridgeInfo:
-		return nil, errcode.New(errcode.UnknownBridge, "there is no bridge "+request.Clip(r.Name), "BRIDGE LIST shows the bridges")
+		return nil, errcode.New(errcode.UnknownBridge, "there is no bridge "+errcode.Clip(r.Name), "BRIDGE LIST shows the bridges")
 	}
 	return nil, notOffered("this request")
 }

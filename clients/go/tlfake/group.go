@@ -11,7 +11,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -288,7 +287,7 @@ func (c *conn) membership(name []byte) (*consumers, string, *errcode.Error) {
 	if g := c.server.groups[string(name)]; g != nil && id != "" && g.members[id] == c {
 		return g, id, nil
 	}
-	return nil, "", errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is not a member of group %s", request.Clip(name)), "send JOIN first")
+	return nil, "", errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is not a member of group %s", errcode.Clip(name)), "send JOIN first")
 }
 
 // leave handles LEAVE.

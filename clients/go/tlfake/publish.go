@@ -145,7 +145,7 @@ func (c *conn) isLive(cmd *line.Command, a *address.Address, reply []byte) (bool
 	never := !address.IsPlain(a.Topic) || c.server.topics[string(a.Topic)] != nil
 	switch {
 	case never && !bare:
-		return false, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a live subject and has neither keys nor partitions", request.Clip(a.Topic)),
+		return false, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a live subject and has neither keys nor partitions", errcode.Clip(a.Topic)),
 			"publish to the bare subject, or to a topic")
 	case never, bare && (len(reply) > 0 || !c.server.opt.autoCreate):
 		return true, nil
@@ -255,7 +255,7 @@ func (c *conn) produceBatches(cmd *line.Command) (_ *log, _ record.Offset, acked
 		return nil, 0, false, err
 	}
 	if t, recorded := c.destination(r.Topic); recorded {
-		return nil, 0, false, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a subject that topic %s records", request.Clip(r.Topic), t.name),
+		return nil, 0, false, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a subject that topic %s records", errcode.Clip(r.Topic), t.name),
 			"publish to it with PUB, or send batches to "+t.name)
 	}
 	if c.server.topics[string(r.Topic)] == nil { // a refused request must not create a topic

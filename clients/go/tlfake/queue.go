@@ -266,7 +266,7 @@ func (g *consumers) giveUp(s *Server, l *log, p *queuePart) {
 func (c *conn) acknowledgeRecord(cmd *line.Command) bool {
 	d, ok := jetstream.ParseDelivery(cmd.Args[0])
 	if !ok && jetstream.IsCutOff(cmd.Args[0]) {
-		c.fail(cmd, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is not the whole reply subject of a record", request.Clip(cmd.Args[0])),
+		c.fail(cmd, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is not the whole reply subject of a record", errcode.Clip(cmd.Args[0])),
 			"send the acknowledgement to the reply subject as it was received"))
 		return true
 	}
@@ -275,7 +275,7 @@ func (c *conn) acknowledgeRecord(cmd *line.Command) bool {
 	}
 	kind, delay, _, ok := jetstream.ParseAck(cmd.Payload)
 	if !ok {
-		c.fail(cmd, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not an acknowledgement", request.Clip(cmd.Payload)),
+		c.fail(cmd, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not an acknowledgement", errcode.Clip(cmd.Payload)),
 			`send +ACK, -NAK {"delay":<ns>}, +WPI or +TERM`))
 		return true
 	}

@@ -38,7 +38,7 @@ func (c *conn) get(cmd *line.Command) (string, *errcode.Error) {
 	}
 	a, count := ask.From, ask.Count
 	if recorder, _ := c.server.recorderLocked(string(a.Topic)); recorder == nil && !address.HasWildcard(a.Topic) && !address.IsPlain(a.Topic) {
-		return "", errcode.New(errcode.NotSupported, fmt.Sprintf("%q is a live subject: nothing of it is stored", request.Clip(a.Topic)),
+		return "", errcode.New(errcode.NotSupported, fmt.Sprintf("%q is a live subject: nothing of it is stored", errcode.Clip(a.Topic)),
 			"SUB it before it is published to, or name a topic")
 	}
 	from, err := c.server.sourceLocked(a.Topic)
@@ -82,8 +82,8 @@ func (c *conn) offsets(a address.Address) (any, *errcode.Error) {
 		return nil, err
 	}
 	if from.pattern != "" && a.Partition == partition.None && a.Position.Kind == address.None {
-		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("%s is a live subject, which topic %s records", request.Clip(a.Topic), from.topic.name),
-			fmt.Sprintf("add a position, such as %s@latest", request.Clip(a.Topic)))
+		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("%s is a live subject, which topic %s records", errcode.Clip(a.Topic), from.topic.name),
+			fmt.Sprintf("add a position, such as %s@latest", errcode.Clip(a.Topic)))
 	}
 	logs, err := from.topic.logs(a.Partition)
 	if err != nil {

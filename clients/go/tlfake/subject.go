@@ -76,10 +76,10 @@ func (s *Server) sourceLocked(name []byte) (source, *errcode.Error) {
 		return source{found[0], string(name)}, nil
 	case len(found) > 1:
 		return source{},
-			errcode.New(errcode.NotSupported, fmt.Sprintf("%s matches subjects of the topics %s and %s", request.Clip(name), found[0].name, found[1].name),
+			errcode.New(errcode.NotSupported, fmt.Sprintf("%s matches subjects of the topics %s and %s", errcode.Clip(name), found[0].name, found[1].name),
 				"name subjects of one topic")
 	case address.HasWildcard(name):
-		return source{}, errcode.New(errcode.NotSupported, fmt.Sprintf("no topic records subjects that match %s", request.Clip(name)), "name one topic")
+		return source{}, errcode.New(errcode.NotSupported, fmt.Sprintf("no topic records subjects that match %s", errcode.Clip(name)), "name one topic")
 	}
 	return source{}, request.UnknownTopic(name)
 }

@@ -32,7 +32,7 @@ func (s *Server) createLocked(r request.CreateTopic) (*topic, *errcode.Error) {
 	case r.Adopt:
 		return nil, errcode.New(errcode.BadSetting, "this server has no files to adopt", "it is a fake one, for tests")
 	case !slices.Contains(stores, t.store):
-		return nil, errcode.New(errcode.BadSetting, "there is no store "+request.Clip(t.store), "choose filelog, memory or archive")
+		return nil, errcode.New(errcode.BadSetting, "there is no store "+errcode.Clip(t.store), "choose filelog, memory or archive")
 	case s.topics[t.name] != nil:
 		return nil, errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s exists", t.name), "use it, or choose another name")
 	}
@@ -121,7 +121,7 @@ func (s *Server) lookupLocked(name string) (*topic, *errcode.Error) {
 	if t := s.topics[name]; t != nil {
 		return t, nil
 	}
-	return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", request.Clip(name)), "TOPIC LIST lists the topics")
+	return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", errcode.Clip(name)), "TOPIC LIST lists the topics")
 }
 
 // logLocked returns a partition, and an error if it is offline.

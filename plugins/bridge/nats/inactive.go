@@ -10,6 +10,7 @@ import (
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
+	"github.com/trunkline-mq/trunkline/internal/wake"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 
@@ -118,7 +119,7 @@ func (r *refusals) add(m *source) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.messages = append(r.messages, m)
-	signal(r.added)
+	wake.Raise(r.added)
 }
 
 func (r *refusals) take() (all []*source) {

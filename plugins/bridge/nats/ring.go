@@ -3,6 +3,8 @@ package nats
 import (
 	"context"
 	"sync/atomic"
+
+	"github.com/trunkline-mq/trunkline/internal/wake"
 )
 
 // ring holds the messages in flight, in their order. One goroutine adds messages, one removes the finished ones, and
@@ -46,7 +48,7 @@ func (r *ring[T]) inFlight() int { return int(r.head.Load() - r.tail.Load()) }
 // finish marks a message as done.
 func (r *ring[T]) finish(i int) {
 	r.slots[i].done.Store(true)
-	signal(r.finished)
+	wake.Raise(r.finished)
 }
 
 // remove calls f for each message at the beginning that is done, and removes them.
@@ -60,7 +62,7 @@ func (r *ring[T]) remove(f func(*T)) {
 		f(&s.value)
 	}
 	r.tail.Store(tail)
-	signal(r.room)
+	wake.Raise(r.room)
 }
 
 // each calls f for each message in the ring. No message may be added or removed meanwhile.
@@ -68,12 +70,5 @@ func (r *ring[T]) each(f func(value *T, done bool)) {
 	for n := r.tail.Load(); n < r.head.Load(); n++ {
 		s := &r.slots[n%uint64(len(r.slots))]
 		f(&s.value, s.done.Load())
-	}
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

@@ -13,6 +13,7 @@ import (
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/iolock"
+	"github.com/trunkline-mq/trunkline/internal/wake"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 
@@ -78,7 +79,7 @@ func (in *subjectImport) session(parent context.Context) error {
 		return err
 	}
 	defer nc.Close()
-	if err := in.lock.await(ctx, in.flow, func(error) { signal(s.unlock) }); err != nil {
+	if err := in.lock.await(ctx, in.flow, func(error) { wake.Raise(s.unlock) }); err != nil {
 		return withCause(ctx, err)
 	}
 	defer in.lock.release()
@@ -158,7 +159,7 @@ func (s *subjectSession) connect(ctx context.Context, fail func(error)) (*natsgo
 				fail(lostNATS(err))
 			} else if ctx.Err() == nil {
 				s.flow.fail(lostNATS(err))
-				signal(s.unlock)
+				wake.Raise(s.unlock)
 			}
 		}),
 		natsgo.ReconnectHandler(func(nc *natsgo.Conn) {
@@ -189,13 +190,13 @@ func (s *subjectSession) keepLock(ctx context.Context, nc *natsgo.Conn) error {
 		s.lock.release()
 		err := natsgo.ErrDisconnected
 		if nc.IsConnected() {
-			err = s.lock.acquire(ctx, func() error { return errStandby }, func(error) { signal(s.unlock) })
+			err = s.lock.acquire(ctx, func() error { return errStandby }, func(error) { wake.Raise(s.unlock) })
 		}
 		if errors.Is(err, errStandby) {
 			return err
 		}
 		if err != nil && lockPauses.Wait(ctx, 1) == nil {
-			signal(s.unlock)
+			wake.Raise(s.unlock)
 		}
 	}
 	return context.Cause(ctx)

@@ -14,6 +14,7 @@ import (
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/wake"
 	plan "github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -115,7 +116,7 @@ func (w *writer) add(ctx context.Context, m *trunkline.Message, e entry) error {
 	w.pending.records.Append(&w.record)
 	w.pending.entries = append(w.pending.entries, e)
 	w.mu.Unlock()
-	signal(w.work)
+	wake.Raise(w.work)
 	return nil
 }
 
@@ -152,7 +153,7 @@ func (w *writer) run(ctx context.Context) error {
 		w.mu.Lock()
 		r, w.pending = w.pending, r
 		w.mu.Unlock()
-		signal(w.room)
+		wake.Raise(w.room)
 		if len(r.entries) == 0 {
 			continue
 		}
@@ -165,7 +166,7 @@ func (w *writer) run(ctx context.Context) error {
 			return err
 		}
 		w.unwritten.Add(-int64(len(r.entries)))
-		signal(w.room)
+		wake.Raise(w.room)
 		r.records.Reset(records)
 		r.entries = r.entries[:0]
 	}

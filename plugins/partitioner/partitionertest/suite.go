@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
@@ -149,13 +150,12 @@ var errLate = errors.New("the answer is late, not wrong: the plugin hangs or is 
 func assign(ctx context.Context, a partitioner.Assigner, r partitioner.AssignRequest, to []partition.ID) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	for pause := time.Millisecond; ; pause = min(2*pause, time.Second) {
+	pauses := backoff.Backoff{Min: time.Millisecond, Max: time.Second}
+	for try := 1; ; try++ {
 		if err := a.Assign(ctx, r, to); !errors.Is(err, context.DeadlineExceeded) {
 			return err
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if pauses.Wait(ctx, try) != nil {
 			return fmt.Errorf("%w (no answer within %v)", errLate, patience)
 		}
 	}

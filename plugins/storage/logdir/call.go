@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 )
@@ -253,7 +254,7 @@ func (l *Log) callFailed(ctx context.Context, p *Plugin, err error) error {
 type KillLimiter struct {
 	mu         sync.Mutex
 	unanswered map[storage.Partition]bool // partitions without an answer to their last open; true: killed since then
-	pause      time.Duration              // time between the last kill and the next one; 0: no kill yet
+	kills      int                        // kills since every partition has last answered
 	due        time.Time                  // end of the pause
 }
 
@@ -269,7 +270,7 @@ func (k *KillLimiter) Record(part storage.Partition, err error) {
 	case !errors.Is(err, storage.ErrNoAnswer) && !errors.Is(err, storage.ErrLeaseHeld):
 		delete(k.unanswered, part)
 		if len(k.unanswered) == 0 {
-			k.pause = 0
+			k.kills = 0
 		}
 	case !known:
 		if k.unanswered == nil {
@@ -291,14 +292,10 @@ func (k *KillLimiter) MayKill(part storage.Partition) bool {
 	for p := range k.unanswered { // this kill counts for all of them
 		k.unanswered[p] = true
 	}
-	k.pause = min(max(2*k.pause, killPauseMin), killPauseMax)
-	k.due = now.Add(k.pause)
+	k.kills++
+	k.due = now.Add(killPauses.Pause(k.kills))
 	return true
 }
 
-const (
-	// killPauseMin and killPauseMax are the shortest and the longest pause. The shortest one is longer than the timeout
-	// of an open, which is half a minute.
-	killPauseMin = time.Minute
-	killPauseMax = 15 * time.Minute
-)
+// killPauses separate the kills. The shortest pause is longer than the timeout of an open, which is half a minute.
+var killPauses = backoff.Backoff{Min: time.Minute, Max: 15 * time.Minute}

@@ -196,7 +196,7 @@ func (t *Topic) hasHoles(id partition.ID) bool {
 func (bk *Backups) find(ctx context.Context, topicID string, id partition.ID) (*Topic, *commitlog.Partition, *errcode.Error) {
 	t := bk.topics.ByID(topicID)
 	if t == nil || bk.topics.Lookup([]byte(t.Meta.Name)) == nil {
-		return nil, nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("no topic has the id %q", request.Clip(topicID)), "BACKUP TOPICS lists them")
+		return nil, nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("no topic has the id %q", errcode.Clip(topicID)), "BACKUP TOPICS lists them")
 	}
 	p, fault := t.present(ctx, id)
 	return t, p, fault

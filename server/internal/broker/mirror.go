@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -32,7 +31,7 @@ func (b *Broker) Mirrors() Mirrors { return Mirrors{b.Restores(), b.Backups(), b
 
 func errNotMirrored(name string) *errcode.Error {
 	return errcode.New(errcode.StorageUnavailable,
-		fmt.Sprintf("topic %s was promoted or deleted, or this broker does not have it yet", request.Clip(name)), "try again")
+		fmt.Sprintf("topic %s was promoted or deleted, or this broker does not have it yet", errcode.Clip(name)), "try again")
 }
 
 // Mirrored returns the topic with a name and id if it is the read-only copy of a mirror.

@@ -259,7 +259,7 @@ func (rs *Restores) restoring(name, id string) (*Topic, *errcode.Error) {
 	switch {
 	case t == nil || t.Meta.ID != id:
 		return nil, errcode.New(errcode.StorageUnavailable,
-			fmt.Sprintf("topic %s was deleted during its restore, or this broker does not have it yet", request.Clip(name)), "try again")
+			fmt.Sprintf("topic %s was deleted during its restore, or this broker does not have it yet", errcode.Clip(name)), "try again")
 	case !t.Set.Restoring:
 		return nil, errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s is served, and a restore overwrites nothing", name), "run trunkline restore again")
 	}
@@ -344,7 +344,7 @@ func trimRestored(ctx context.Context, p *commitlog.Partition, start record.Offs
 func (rs *Restores) End(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (s backup.RestoreProgress, _ error) {
 	t := rs.topics.LookupStored([]byte(r.Name))
 	if t == nil {
-		return s, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the restore of topic %s has not begun", request.Clip(r.Name)), "try again")
+		return s, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the restore of topic %s has not begun", errcode.Clip(r.Name)), "try again")
 	}
 	s.ID = t.Meta.ID
 	s.Served = true

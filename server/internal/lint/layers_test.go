@@ -113,6 +113,7 @@ var layers = map[string][]string{
 	"internal/words":       {"protocol"},
 	"internal/group":       {"protocol", "internal/offsetrange"},
 	"internal/offsetrange": {"protocol"},
+	"internal/wake":        {},
 	"internal/iolock":      {},
 	"internal/logio":       {"protocol", "plugins/storage"},
 	"internal/sequence":    {"protocol"},
@@ -279,7 +280,7 @@ func rowAllows(row []string, pkg, imported string) bool {
 // frontMayShared is what front ends may import of the root's internal: requests, names and helpers without state.
 var frontMayShared = []string{
 	"access", "backoff", "command", "group", "iolock", "natsbucket", "oauthflow", "recordjson",
-	"request", "schema", "sequence", "setting", "switchover", "tlsconf", "tombstone", "where", "words",
+	"request", "schema", "sequence", "setting", "switchover", "tlsconf", "tombstone", "wake", "where", "words",
 }
 
 // bypassesService reports whether an import breaks the division between the front ends and the service.

@@ -8,6 +8,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+
+	"github.com/trunkline-mq/trunkline/internal/wake"
 )
 
 // etcd's database has no checksums for values. So each plugin compares the hash of its member with those of the others,
@@ -57,10 +59,10 @@ func judge(own uint32, others []uint32, voters int) verdict {
 }
 
 // audit compares this broker's member with the others until ctx ends, and kills it if it is corrupt.
-func (n *node) audit(ctx context.Context, stepped signal) {
+func (n *node) audit(ctx context.Context, stepped wake.Signal) {
 	var m *member
 	var due, patienceEnd time.Time
-	for stepped.wait(ctx, nil) {
+	for stepped.Wait(ctx, nil) {
 		current := n.members.current.Load()
 		v := n.mesh.view()
 		if current == nil || !current.health().HasMajority || !v.self.Health.HasMajority {
@@ -85,7 +87,7 @@ func (n *node) audit(ctx context.Context, stepped signal) {
 		if result == intact || time.Now().After(patienceEnd) {
 			due = time.Now().Add(max(auditEvery, auditRestFactor*took))
 			m.audited.Store(true)
-			n.mesh.changed.raise()
+			n.mesh.changed.Raise()
 		}
 	}
 }

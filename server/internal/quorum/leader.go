@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/wake"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
@@ -105,10 +106,10 @@ func (c change) apply(ctx context.Context, conn *grpc.ClientConn) (err error) {
 }
 
 // lead changes the members and shrinks their databases whenever this broker's member is the leader, until ctx ends.
-func (n *node) lead(ctx context.Context, stepped signal) {
+func (n *node) lead(ctx context.Context, stepped wake.Signal) {
 	var shrinks int // since the databases were last small enough
 	var shrinkAt time.Time
-	for stepped.wait(ctx, nil) {
+	for stepped.Wait(ctx, nil) {
 		v := n.mesh.view()
 		m := n.members.current.Load()
 		leads := m != nil && v.self.Health.Leader && v.self.Health.HasMajority
@@ -119,7 +120,7 @@ func (n *node) lead(ctx context.Context, stepped signal) {
 		}
 		if leads && len(changes) > 0 {
 			n.changeMembers(ctx, v, changes)
-			m.due.raise()
+			m.due.Raise()
 			_ = backoff.Sleep(ctx, stepEvery) // the loop checks ctx
 		}
 		// Followers count the attempts too, so that a new leader does not begin without a pause.

@@ -20,6 +20,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/fairtimeout"
 	"github.com/trunkline-mq/trunkline/internal/sys"
+	"github.com/trunkline-mq/trunkline/internal/wake"
 )
 
 // MemberConfig is what the process of a member reads from its standard input, as JSON.
@@ -68,7 +69,7 @@ type member struct {
 
 // startMember raises changed when the member's health has changed, and when it has exited. The parameter fastest is the
 // shortest start of an earlier process, or 0.
-func startMember(o Options, changed signal, config MemberConfig, fastest time.Duration) (*member, error) {
+func startMember(o Options, changed wake.Signal, config MemberConfig, fastest time.Duration) (*member, error) {
 	m := &member{began: time.Now(), exited: make(chan struct{}), prober: newProber(o)}
 	m.took.Store(int64(fastest))
 	m.life, m.kill = context.WithCancelCause(context.Background())
@@ -79,7 +80,7 @@ func startMember(o Options, changed signal, config MemberConfig, fastest time.Du
 	m.cmd.SysProcAttr = sys.EndWithThread()
 	launched := make(chan error)
 	m.tasks.Go(func() {
-		defer changed.raise()
+		defer changed.Raise()
 		defer close(m.exited)
 		m.kill(m.runProcess(o.Logger, launched))
 	})

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/yamux"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/wake"
 )
 
 const (
@@ -31,7 +32,7 @@ const (
 type mesh struct {
 	keys    keys
 	voters  []string
-	changed signal // raised when the view has changed, except through publish
+	changed wake.Signal // raised when the view has changed, except through publish
 
 	mu       sync.Mutex
 	self     status
@@ -43,29 +44,9 @@ type mesh struct {
 // link is one authenticated connection. Its first stream carries each side's status as JSON.
 type link struct {
 	session *yamux.Session
-	address string // empty if the other side has dialled
-	due     signal // raised when the own status has changed
-	peer    status // written by serve under mesh.mu
-}
-
-// signal wakes one goroutine. It needs a buffer of one element.
-type signal chan struct{}
-
-func (s signal) raise() {
-	select {
-	case s <- struct{}{}:
-	default:
-	}
-}
-
-// wait returns true when the signal is raised or the timer fires, and false when ctx has ended.
-func (s signal) wait(ctx context.Context, timer <-chan time.Time) bool {
-	select {
-	case <-s:
-	case <-timer:
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
+	address string      // empty if the other side has dialled
+	due     wake.Signal // raised when the own status has changed
+	peer    status      // written by serve under mesh.mu
 }
 
 // streamHandler serves and closes a stream that the plugin with a process id has opened.
@@ -73,7 +54,7 @@ type streamHandler func(process string, stream net.Conn)
 
 func newMesh(k keys, voters []string, self status) *mesh {
 	return &mesh{
-		keys: k, voters: voters, changed: make(signal, 1), self: self,
+		keys: k, voters: voters, changed: make(wake.Signal, 1), self: self,
 		own: map[string]bool{self.Address: true}, failures: make(map[string]string),
 	}
 }
@@ -160,7 +141,7 @@ func (m *mesh) update(changeLocked func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	changeLocked()
-	m.changed.raise()
+	m.changed.Raise()
 }
 
 var (
@@ -192,7 +173,7 @@ func (m *mesh) serve(ctx context.Context, nc net.Conn, address string, handle st
 	if err != nil {
 		return err
 	}
-	l := &link{session: session, address: address, due: make(signal, 1)}
+	l := &link{session: session, address: address, due: make(wake.Signal, 1)}
 	tasks.Go(func() { m.sendStatus(ctx, l, control) })
 	defer m.update(func() { m.links = slices.DeleteFunc(m.links, func(other *link) bool { return other == l }) })
 	statuses := json.NewDecoder(control)
@@ -225,13 +206,13 @@ func (m *mesh) receiveLocked(l *link, peer status) {
 	if peer.Process != m.self.Process && !slices.Contains(m.links, l) {
 		delete(m.own, l.address)
 		m.links = append(m.links, l)
-		l.due.raise() // the link has missed the calls of publish so far
+		l.due.Raise() // the link has missed the calls of publish so far
 	}
 }
 
 func (m *mesh) sendStatus(ctx context.Context, l *link, control net.Conn) {
 	statuses := json.NewEncoder(control)
-	for statuses.Encode(m.status()) == nil && l.due.wait(ctx, backoff.NextTick(statusEvery)) {
+	for statuses.Encode(m.status()) == nil && l.due.Wait(ctx, backoff.NextTick(statusEvery)) {
 	}
 }
 
@@ -286,7 +267,7 @@ func (m *mesh) publish(self status) {
 	}
 	m.self = self
 	for _, l := range m.links {
-		l.due.raise()
+		l.due.Raise()
 	}
 }
 

@@ -54,7 +54,7 @@ func TestAddressThatHasLedToAnotherBrokerIsDialledAgain(t *testing.T) {
 			defer cancel()
 			for _, want := range []string{stale, "second"} {
 				for self.view().listed[1].process != want {
-					if !self.changed.wait(ctx, nil) {
+					if !self.changed.Wait(ctx, nil) {
 						t.Fatalf("the address does not lead to %s: %+v", want, self.view().listed)
 					}
 				}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/wake"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
@@ -71,7 +72,7 @@ func (n *node) setRoster(roster metadata.Roster) {
 	n.roster = roster
 	if roster.Cluster != "" && n.admittedTo == (quorumID{}) {
 		n.admittedTo = target
-		n.mesh.changed.raise()
+		n.mesh.changed.Raise()
 	}
 }
 
@@ -88,11 +89,11 @@ func (n *node) run(ctx context.Context) {
 	defer tasks.Wait()
 	defer n.members.stop()
 	tasks.Go(func() { n.members.keepReserve(ctx) })
-	stepped := make(signal, 1)
+	stepped := make(wake.Signal, 1)
 	tasks.Go(func() { n.lead(ctx, stepped) })
-	auditable := make(signal, 1)
+	auditable := make(wake.Signal, 1)
 	tasks.Go(func() { n.audit(ctx, auditable) })
-	for pause := stepEvery; n.mesh.changed.wait(ctx, backoff.NextTick(pause)); {
+	for pause := stepEvery; n.mesh.changed.Wait(ctx, backoff.NextTick(pause)); {
 		v := n.mesh.view()
 		v.self.Listed = v.listedProcesses()
 		v.self.Problem = ""
@@ -104,8 +105,8 @@ func (n *node) run(ctx context.Context) {
 		v.self.Health = n.members.health(v.self.Seat.Member)
 		v.self.Contacts = v.contacts()
 		n.mesh.publish(v.self)
-		stepped.raise()
-		auditable.raise()
+		stepped.Raise()
+		auditable.Raise()
 		pause = idleEvery
 		if v.self.Problem != "" {
 			pause = stepEvery
@@ -243,7 +244,7 @@ func (n *node) save(next state) error {
 		return fmt.Errorf("store the state of this voter: %w", err)
 	}
 	n.state = next
-	n.mesh.changed.raise()
+	n.mesh.changed.Raise()
 	if next.isFormer(n.members.name) { // its process could create files during the deletion
 		n.members.stop()
 	}

@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/trunkline-mq/trunkline/internal/wake"
 )
 
 const (
@@ -37,7 +39,7 @@ var errPaused = errors.New("it was paused, or its disk was hanging, while it led
 type prober struct {
 	socket    string
 	fenceTime time.Duration
-	due       signal // asks for a probe
+	due       wake.Signal // asks for a probe
 
 	mu      sync.Mutex
 	last    health
@@ -46,7 +48,7 @@ type prober struct {
 }
 
 func newProber(o Options) *prober {
-	return &prober{socket: filepath.Join(o.SocketDir, ClientSocket), fenceTime: max(o.Session*2/3, fenceTimeMin), due: make(signal, 1)}
+	return &prober{socket: filepath.Join(o.SocketDir, ClientSocket), fenceTime: max(o.Session*2/3, fenceTimeMin), due: make(wake.Signal, 1)}
 }
 
 func (p *prober) health() health {
@@ -64,20 +66,20 @@ func (p *prober) isFenced() bool {
 func (p *prober) isFencedLocked() bool { return !p.fenceAt.IsZero() && time.Now().After(p.fenceAt) }
 
 // probeUntilFenced also returns when ctx ends.
-func (p *prober) probeUntilFenced(ctx context.Context, changed signal) error {
+func (p *prober) probeUntilFenced(ctx context.Context, changed wake.Signal) error {
 	conn, err := connect(func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "unix", p.socket) })
 	if err != nil {
 		return err
 	}
 	defer func() { _ = conn.Close() }() // nothing is buffered
 	defer p.record(health{})
-	for pause := probeRetry; p.due.wait(ctx, time.After(pause)); {
+	for pause := probeRetry; p.due.Wait(ctx, time.After(pause)); {
 		found := p.probe(ctx, conn)
 		p.record(found)
 		if p.isFenced() {
 			return errPaused
 		}
-		changed.raise()
+		changed.Raise()
 		pause = probeRetry
 		if found.HasMajority {
 			pause = min(probeEvery, p.fenceTime/4)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/wake"
 )
 
 const (
@@ -35,7 +36,7 @@ var (
 // supervisor keeps the process of this broker's member running. Only current and keepReserve are for other goroutines.
 type supervisor struct {
 	opt     Options
-	changed signal
+	changed wake.Signal
 	current atomic.Pointer[member] // nil while no process runs
 	starved atomic.Bool            // the member keeps failing on a full disk
 	name    memberName
@@ -53,7 +54,7 @@ type history struct {
 	lagsSince time.Time
 }
 
-func newSupervisor(o Options, changed signal) *supervisor {
+func newSupervisor(o Options, changed wake.Signal) *supervisor {
 	return &supervisor{opt: o, changed: changed}
 }
 

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/wake"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -35,7 +36,7 @@ type assignments struct {
 	store   func(ctx context.Context) (metadata.Store, error)
 	changed func(id catalog.PartID)
 	log     *slog.Logger
-	due     signal
+	due     wake.Signal
 	loads   atomic.Int32 // calls of load in progress
 	isStale atomic.Bool  // no watch runs, because the assignments could not be loaded
 
@@ -55,7 +56,7 @@ type noted struct {
 }
 
 func newAssignments(store func(context.Context) (metadata.Store, error), changed func(catalog.PartID), log *slog.Logger) *assignments {
-	return &assignments{store: store, changed: changed, log: log, due: make(signal, 1), all: make(map[catalog.PartID]noted)}
+	return &assignments{store: store, changed: changed, log: log, due: make(wake.Signal, 1), all: make(map[catalog.PartID]noted)}
 }
 
 func (s *assignments) get(id catalog.PartID) (catalog.Assignment, bool) {

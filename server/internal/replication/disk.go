@@ -69,7 +69,7 @@ func (d *driver) watchAppends(now time.Time) {
 	})
 	w.pending.Store(int64(pending))
 	if pending >= slowWrite {
-		d.part.m.due.probe.raise()
+		d.part.m.due.probe.Raise()
 	}
 }
 

@@ -61,7 +61,7 @@ func (d *driver) Queue(e replica.Effect) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.effects = append(d.effects, e)
-	d.part.wake.raise()
+	d.part.wake.Raise()
 }
 
 // spawn runs a task, unless the driver is closed.
@@ -77,7 +77,7 @@ func (d *driver) spawn(task func()) bool {
 // step passes on an event that can fail only if the replica is closed, which run notices.
 func (d *driver) step(e replica.Event) {
 	if _, err := d.replica.Step(e); err != nil {
-		d.part.wake.raise()
+		d.part.wake.Raise()
 	}
 }
 
@@ -99,7 +99,7 @@ func (d *driver) run() error {
 		select {
 		case a := <-d.following.answer:
 			err = d.receive(a)
-			d.part.wake.clear() // the next request has raised it, and this loop looks at everything now
+			d.part.wake.Clear() // the next request has raised it, and this loop looks at everything now
 		case <-d.following.retry:
 			d.step(replica.Tick{})
 		case r := <-d.part.local.restarts:
@@ -191,7 +191,7 @@ func (d *driver) applyAssignment() {
 	}
 	d.step(replica.Assigned{Assignment: a.Assignment})
 	if a.Target != nil { // the next step may have waited for this leader
-		d.part.m.due.move.raise()
+		d.part.m.due.move.Raise()
 	}
 	d.reportElection(a)
 	switch {

@@ -8,13 +8,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/wake"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // presumedDead are the brokers that are silent, or whose processes seem to have died. See replica.Presumption.
 type presumedDead struct {
-	due     signal
+	due     wake.Signal
 	silence atomic.Pointer[replica.Silence] // nil: silence is not detected
 
 	mu    sync.Mutex
@@ -28,7 +29,7 @@ func (m *Manager) PresumeDead(broker int32) {
 	defer s.mu.Unlock()
 	if one.Number > 0 {
 		s.since[one] = time.Now()
-		s.due.raise()
+		s.due.Raise()
 	}
 }
 
@@ -52,7 +53,7 @@ func (m *Manager) isAnyPresumedDead(set []replica.Incarnation) bool {
 // electEarly replaces leaders and drops followers that seem dead, until ctx ends. It does not need the controller,
 // which may be one of them.
 func (m *Manager) electEarly(ctx context.Context) {
-	for pause := time.Hour; m.presumedDead.due.wait(ctx, pause); {
+	for pause := time.Hour; m.presumedDead.due.Wait(ctx, time.After(pause)); {
 		all := m.deadBrokers()
 		silence := m.silence()
 		hasSuspects := len(all) > 0 || slices.ContainsFunc(m.otherBrokers(), silence.Suspects)

@@ -19,7 +19,7 @@ func (m *Manager) ReviewDue() <-chan struct{} { return m.due.review }
 
 func (m *Manager) requestReview(parts ...*part) {
 	m.reviewLater(parts...)
-	m.due.review.raise()
+	m.due.review.Raise()
 }
 
 // reviewLater includes partitions in the next review.

@@ -68,7 +68,7 @@ func (d *driver) Failed(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.trouble.refused = d.trouble.refused || full || errors.Is(err, logio.ErrNoStore)
-	d.part.wake.raise()
+	d.part.wake.Raise()
 }
 
 // reviewLeadership hands the partition over if this leader is in trouble. It reports whether that can

@@ -11,7 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/iolock"
+	"github.com/trunkline-mq/trunkline/internal/wake"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -108,8 +110,8 @@ type due struct {
 	tick, ticks              atomic.Bool // of the partitions that do not rest; of all
 	save                     atomic.Bool
 	reviews, moves, balances partSet
-	probe                    signal // see Manager.probeDisk
-	review, move, balance    signal // wake the work on these sets
+	probe                    wake.Signal // see Manager.probeDisk
+	review, move, balance    wake.Signal // wake the work on these sets
 }
 
 // session is the registration of this broker.
@@ -133,34 +135,7 @@ func (s liveSet) has(one replica.Incarnation) bool {
 	return one.Number > 0 && s[one.Broker] == one.Number
 }
 
-// signal wakes a goroutine. It needs a buffer of one element.
-type signal chan struct{}
-
-func (s signal) raise() {
-	select {
-	case s <- struct{}{}:
-	default:
-	}
-}
-
-func (s signal) clear() {
-	select {
-	case <-s:
-	default:
-	}
-}
-
-// wait waits for the signal, at most for d. It returns false when ctx has ended. A nil signal only pauses.
-func (s signal) wait(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-s:
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}
-
-func sleep(ctx context.Context, d time.Duration) bool { return signal(nil).wait(ctx, d) }
+func sleep(ctx context.Context, d time.Duration) bool { return backoff.Sleep(ctx, d) == nil }
 
 // openParallel is the number of logs that are opened concurrently.
 const openParallel = 32
@@ -173,12 +148,12 @@ func New(o Options) (*Manager, error) {
 	}
 	m := &Manager{
 		opt: o, log: o.Logger, checkpoint: saved, opening: make(chan struct{}, openParallel),
-		due:    due{move: make(signal, 1), review: make(signal, 1), balance: make(signal, 1), probe: make(signal, 1)},
+		due:    due{move: make(wake.Signal, 1), review: make(wake.Signal, 1), balance: make(wake.Signal, 1), probe: make(wake.Signal, 1)},
 		topics: make(map[string]*Topic), parts: make(map[catalog.PartID]*part),
 	}
 	m.assignments = newAssignments(o.Store, m.assigned, o.Logger)
 	m.assignments.led.broker = o.Broker
-	m.presumedDead.due, m.presumedDead.since = make(signal, 1), make(map[replica.Incarnation]time.Time)
+	m.presumedDead.due, m.presumedDead.since = make(wake.Signal, 1), make(map[replica.Incarnation]time.Time)
 	m.session.Store(&session{})
 	m.live.Store(&liveSet{})
 	m.ctx, m.cancel = context.WithCancel(context.Background())
@@ -212,7 +187,7 @@ func (m *Manager) Registered(incarnation int64, lease time.Time) {
 	if m.session.Swap(&session{self, lease}).self != self {
 		// All brokers open their logs in the same order, so that few replicas wait for each other after a common start.
 		for _, p := range slices.SortedFunc(slices.Values(m.allParts()), compareParts) {
-			p.wake.raise()
+			p.wake.Raise()
 		}
 	}
 }
@@ -228,7 +203,7 @@ func (m *Manager) IsRegistered() bool { return m.isLeased() && m.lives(m.self())
 func (m *Manager) SetLive(live []catalog.LiveBroker) {
 	m.live.Store(new(newLiveSet(live)))
 	m.due.ticks.Store(true)
-	m.due.move.raise()
+	m.due.move.Raise()
 	m.requestReview(m.allParts()...)
 }
 
@@ -262,7 +237,7 @@ func (m *Manager) SetTopic(t *Topic) error {
 			m.addPartLocked(t, id)
 		}
 	}
-	m.due.move.raise()
+	m.due.move.Raise()
 	return errors.Join(errs...)
 }
 
@@ -344,7 +319,7 @@ func (m *Manager) assigned(id catalog.PartID) {
 	}
 	if a, _ := m.assignments.get(id); p == nil || isMoving(a) {
 		m.due.moves.add(id)
-		m.due.move.raise()
+		m.due.move.Raise()
 	}
 }
 

@@ -23,7 +23,7 @@ const (
 
 // move carries out the moves of the partitions that this broker leads, until ctx ends.
 func (m *Manager) move(ctx context.Context) {
-	for pause := moveEvery; m.due.move.wait(ctx, pause); {
+	for pause := moveEvery; m.due.move.Wait(ctx, time.After(pause)); {
 		changes, pending := m.nextSteps()
 		m.assignments.commit(ctx, changes...)
 		if pause = time.Hour; pending {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/wake"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
@@ -20,7 +21,7 @@ type part struct {
 	id     catalog.PartID
 	served *commitlog.Partition
 	log    *slog.Logger
-	wake   signal // of run
+	wake   wake.Signal // of run
 
 	topic      atomic.Pointer[Topic]
 	assignment atomic.Pointer[assignment] // changed with assigning held
@@ -49,7 +50,7 @@ type assignment struct {
 
 func newPart(m *Manager, t *Topic, served *commitlog.Partition, a catalog.Assignment) *part {
 	p := &part{
-		m: m, id: catalog.PartID{TopicID: t.ID, Partition: int(served.Name.ID)}, served: served, wake: make(signal, 1),
+		m: m, id: catalog.PartID{TopicID: t.ID, Partition: int(served.Name.ID)}, served: served, wake: make(wake.Signal, 1),
 		log: m.log.With("partition", served.Address()),
 	}
 	p.ctx, p.cancel = context.WithCancel(m.ctx)
@@ -101,7 +102,7 @@ func (p *part) assignLocked(a catalog.Assignment) {
 		p.served.SetLeader(l)
 	}
 	p.assignment.Store(&assignment{a.State(), a})
-	p.wake.raise()
+	p.wake.Raise()
 	p.endRest()
 }
 
@@ -151,7 +152,7 @@ func (p *part) run() {
 		case registered && p.hasReplica():
 			d, err = p.attach()
 		default:
-			p.wake.wait(p.ctx, time.Hour)
+			p.wake.Wait(p.ctx, time.After(time.Hour))
 		}
 		if d != nil {
 			p.failing.Store(nil)

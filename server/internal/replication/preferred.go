@@ -66,14 +66,14 @@ func (d *driver) reviewBalance(now time.Time) {
 func (d *driver) queueHandover() {
 	due := &d.part.m.due
 	due.balances.add(d.part.id)
-	due.balance.raise()
+	due.balance.Raise()
 }
 
 // balance carries out the queued handovers, until ctx ends.
 func (m *Manager) balance(ctx context.Context) {
 	var handovers errgroup.Group
 	handovers.SetLimit(balanceParallel)
-	for m.due.balance.wait(ctx, time.Hour) {
+	for m.due.balance.Wait(ctx, time.After(time.Hour)) {
 		for id := range m.due.balances.drain() {
 			handovers.Go(func() error {
 				m.handOverQueued(id)

@@ -39,7 +39,7 @@ func (s *assignments) propose(c catalog.PartChange, done func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.queue = append(s.queue, proposal{PartChange: c, done: done})
-	s.due.raise()
+	s.due.Raise()
 }
 
 // commit proposes changes and waits until all are done, or ctx ends.
@@ -62,7 +62,7 @@ func (s *assignments) commit(ctx context.Context, changes ...catalog.PartChange)
 func (s *assignments) writeAll(ctx context.Context) {
 	pace := rate.NewLimiter(rate.Every(gatherTime), gatherAfter)
 	limit := catalog.PartChangesMax
-	for s.due.wait(ctx, time.Hour) {
+	for s.due.Wait(ctx, time.After(time.Hour)) {
 		for batch := s.dequeue(limit); len(batch) > 0 && ctx.Err() == nil; batch = s.dequeue(limit) {
 			begin := time.Now()
 			isComplete := s.writeBatch(ctx, batch)
@@ -121,7 +121,7 @@ func (s *assignments) gather(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, gatherTime)
 	defer cancel()
 	for s.queued() < catalog.PartChangesMax && ctx.Err() == nil {
-		s.due.wait(ctx, gatherTime)
+		s.due.Wait(ctx, time.After(gatherTime))
 	}
 }
 

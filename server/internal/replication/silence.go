@@ -31,7 +31,7 @@ func (m *Manager) detectSilence(ctx context.Context) {
 		silence, timedOut := m.silence().After(poll)
 		m.presumedDead.silence.Store(&silence)
 		if slices.ContainsFunc(poll.Others, silence.Suspects) {
-			m.presumedDead.due.raise()
+			m.presumedDead.due.Raise()
 		}
 		for _, broker := range timedOut {
 			m.log.Warn("a broker has sent nothing within cluster.silence_timeout", "broker", broker, "timeout", m.opt.Silence.String())

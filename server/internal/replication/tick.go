@@ -150,7 +150,7 @@ func (p *part) tick(now time.Time) (rests bool) {
 func (d *driver) tick(now time.Time) bool {
 	d.step(replica.Lease{Until: d.lease()})
 	if d.checkLog() != nil {
-		d.part.wake.raise() // it checks again, because it may just be cutting the log
+		d.part.wake.Raise() // it checks again, because it may just be cutting the log
 		return false
 	}
 	if l := &d.leading; l.rested {

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -146,7 +145,7 @@ func (c *Caller) conceal(err *errcode.Error, action Action, asked string, t *bro
 		return err
 	}
 	return cmp.Or(c.svc.Refusal(c.User(), action, Topic(asked)), errcode.New(errcode.NotAllowed,
-		fmt.Sprintf("user %s lacks the permission %s on the topic that stores %s", c.User(), action, request.Clip(asked)), "ask an administrator for it"))
+		fmt.Sprintf("user %s lacks the permission %s on the topic that stores %s", c.User(), action, errcode.Clip(asked)), "ask an administrator for it"))
 }
 
 // mention returns the name of a topic for an error about another name.

@@ -225,7 +225,7 @@ func (a backupAdmin) restoredSettings(t *backup.RestoreTopic) (setting.Topic, *e
 		fault = cmp.Or(a.checkStored(t.Name), a.checkSubjects(&set, nil))
 	}
 	if fault != nil {
-		return set, errcode.New(fault.Code, fmt.Sprintf("topic %s: %s", request.Clip(t.Name), fault.What), fault.Hint)
+		return set, errcode.New(fault.Code, fmt.Sprintf("topic %s: %s", errcode.Clip(t.Name), fault.What), fault.Hint)
 	}
 	return set, nil
 }
@@ -275,7 +275,7 @@ func (a backupAdmin) restoreGroup(ctx context.Context, r *request.Restore) (resu
 }
 
 func (a backupAdmin) auditRestore(r *request.Restore, what string, fault *errcode.Error) {
-	a.audit("RESTORE "+r.Word+" "+request.Clip(what), fault)
+	a.audit("RESTORE "+r.Word+" "+errcode.Clip(what), fault)
 }
 
 // restoredUsers parses the users of a backup, and applies the rules for a first user. Administrators with a login come

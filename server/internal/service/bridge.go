@@ -33,7 +33,7 @@ func (a bridgeAdmin) bridgeInfo(ctx context.Context, r request.BridgeInfo) (answ
 		}
 	}
 	return answer.Bridge{}, cmp.Or(err,
-		errcode.New(errcode.UnknownBridge, fmt.Sprintf("there is no bridge %s", request.Clip(r.Name)), "BRIDGE LIST shows the bridges"))
+		errcode.New(errcode.UnknownBridge, fmt.Sprintf("there is no bridge %s", errcode.Clip(r.Name)), "BRIDGE LIST shows the bridges"))
 }
 
 func describeBridge(b bridge.Status) answer.Bridge {

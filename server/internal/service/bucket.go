@@ -149,9 +149,9 @@ func (l *bucketLog) file(ctx context.Context, name string) (answer.File, *errcod
 	case !exists:
 		return f, l.missing(nil, "file", name)
 	case f.Error != "":
-		return f, errcode.New(errcode.Corrupt, fmt.Sprintf("the file %q cannot be read: %s", request.Clip(name), f.Error), "put it again")
+		return f, errcode.New(errcode.Corrupt, fmt.Sprintf("the file %q cannot be read: %s", errcode.Clip(name), f.Error), "put it again")
 	case f.Link != "":
-		return f, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is a link to %q", request.Clip(name), request.Clip(f.Link)), "read that instead")
+		return f, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is a link to %q", errcode.Clip(name), errcode.Clip(f.Link)), "read that instead")
 	}
 	return f, nil
 }

@@ -65,7 +65,7 @@ func (l *bucketLog) close() { l.cursor.Release() }
 
 // missing returns err, or else the error for something that the bucket lacks.
 func (l *bucketLog) missing(err *errcode.Error, noun, name string) *errcode.Error {
-	return cmp.Or(err, errcode.New(errcode.UnknownKey, fmt.Sprintf("bucket %s has no %s %q", l.Name, noun, request.Clip(name)),
+	return cmp.Or(err, errcode.New(errcode.UnknownKey, fmt.Sprintf("bucket %s has no %s %q", l.Name, noun, errcode.Clip(name)),
 		"check the spelling; the history of a key shows whether it was deleted"))
 }
 

@@ -116,7 +116,7 @@ func (c *Client) fetchFrom(it *request.FetchItem) (*broker.Topic, errcode.Code) 
 		if c.topicIDs == nil {
 			c.topicIDs = make(map[string]string)
 		}
-		c.topicIDs[it.Topic] = strings.Clone(request.Clip(it.TopicID))
+		c.topicIDs[it.Topic] = strings.Clone(errcode.Clip(it.TopicID))
 	}
 	if want := cmp.Or(it.TopicID, c.topicIDs[it.Topic]); want != "" && want != t.Meta.ID {
 		return nil, errcode.TopicDeleted

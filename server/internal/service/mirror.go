@@ -352,7 +352,7 @@ func (a mirrorAdmin) find(ctx context.Context, name string, args mirrorArgs) (an
 		}
 	}
 	if former.Topics == nil {
-		return former, errcode.New(errcode.UnknownMirror, "there is no mirror "+request.Clip(name), "MIRROR LIST shows the mirrors")
+		return former, errcode.New(errcode.UnknownMirror, "there is no mirror "+errcode.Clip(name), "MIRROR LIST shows the mirrors")
 	}
 	return former, nil
 }

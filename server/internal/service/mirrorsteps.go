@@ -72,7 +72,7 @@ func (a backupAdmin) mirrorRemoval(ctx context.Context, r mirroring.Removal) (st
 func (a backupAdmin) mirrorGroup(ctx context.Context, r mirroring.Replacement) (string, *errcode.Error) {
 	fault := a.svc.opt.Groups.Replace(ctx, r)
 	if fault == nil && r.IsDeleted {
-		a.audit("RESTORE "+mirroring.StepReplace+" "+request.Clip(r.Name)+" deleted=true", nil)
+		a.audit("RESTORE "+mirroring.StepReplace+" "+errcode.Clip(r.Name)+" deleted=true", nil)
 	}
 	return "", fault
 }

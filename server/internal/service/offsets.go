@@ -34,8 +34,8 @@ func (a topicAdmin) offsets(ctx context.Context, r request.Offsets) (answer.Offs
 	if source.subject != "" && addr.Partition == partition.None && addr.Position.Kind == address.None {
 		// Earlier clients ask this after a reconnect. They would read the whole log for a live subscription.
 		return answer.Offsets{},
-			errcode.New(errcode.UnknownTopic, fmt.Sprintf("%s is a live subject, which topic %s records", request.Clip(addr.Topic), t.Meta.Name),
-				fmt.Sprintf("add a position, such as %s@latest", request.Clip(addr.Topic)))
+			errcode.New(errcode.UnknownTopic, fmt.Sprintf("%s is a live subject, which topic %s records", errcode.Clip(addr.Topic), t.Meta.Name),
+				fmt.Sprintf("add a position, such as %s@latest", errcode.Clip(addr.Topic)))
 	}
 	all := answer.Offsets{Topic: t.Meta.Name}
 	ctx = tier.WithSharedWait(ctx)

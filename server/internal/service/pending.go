@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -56,7 +55,7 @@ func (g GroupStager) CheckPositions(r MemberCommit) *errcode.Error {
 		return err
 	}
 	if r.Member == "" {
-		return errcode.New(errcode.StaleGeneration, "this connection is not a member of group "+request.Clip(r.Group), "send JOIN first")
+		return errcode.New(errcode.StaleGeneration, "this connection is not a member of group "+errcode.Clip(r.Group), "send JOIN first")
 	}
 	for _, p := range r.Positions {
 		if _, err := g.consumable(p.Partition); err != nil {
@@ -78,11 +77,11 @@ func (g GroupStager) StagePositions(ctx context.Context, in InTransaction, r Mem
 func (g GroupStager) CheckAck(subject, payload []byte) (jetstream.Delivery, *errcode.Error) {
 	d, ok := jetstream.ParseDelivery(subject)
 	if !ok {
-		return d, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not the reply subject of a record", request.Clip(subject)), "send it as it was received")
+		return d, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not the reply subject of a record", errcode.Clip(subject)), "send it as it was received")
 	}
 	kind, _, _, ok := jetstream.ParseAck(payload)
 	if _, pulls := jetstream.CutNext(payload); !ok || pulls || kind != jetstream.Acked {
-		return d, errcode.New(errcode.BadArgs, fmt.Sprintf("%q cannot be part of a transaction", request.Clip(payload)),
+		return d, errcode.New(errcode.BadArgs, fmt.Sprintf("%q cannot be part of a transaction", errcode.Clip(payload)),
 			"send +ACK, or send this outside the transaction")
 	}
 	topic := d.Stream

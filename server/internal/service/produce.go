@@ -82,7 +82,7 @@ func (c *Client) produceTo(ctx context.Context, r *request.Produce) (*broker.Top
 	switch {
 	case err != nil:
 	case route.recorded:
-		err = errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a subject that topic %s records", request.Clip(r.Topic), c.mention(route.topic)),
+		err = errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a subject that topic %s records", errcode.Clip(r.Topic), c.mention(route.topic)),
 			"publish to it with PUB, or send batches to "+c.mention(route.topic))
 	case route.topic == nil: // a refused request must not create a topic
 		_, err = request.CheckBatches(r.Batches, c.TopicDefaults().Fill(setting.Defaults(), nil).MessageBytes)

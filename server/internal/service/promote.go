@@ -76,7 +76,7 @@ func (a mirrorAdmin) choose(m *answer.Mirror, r request.Promote, result *answer.
 		matches := func(t answer.MirrorTopic) bool { return bridge.Patterns{pattern}.Selects(t.Name) }
 		if !slices.ContainsFunc(m.Topics, matches) {
 			return nil, errcode.New(errcode.UnknownTopic,
-				fmt.Sprintf("mirror %s has no topic %s", m.Name, request.Clip(pattern)), "trunkline mirror info lists its topics")
+				fmt.Sprintf("mirror %s has no topic %s", m.Name, errcode.Clip(pattern)), "trunkline mirror info lists its topics")
 		}
 	}
 	var stopped []answer.MirrorTopic // they come last, so that their successors keep the subjects

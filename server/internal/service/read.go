@@ -20,7 +20,7 @@ import (
 func (c *Client) Read(ctx context.Context, addr *address.Address, nowMS int64) (all []handle.Cursor, _ *errcode.Error) {
 	from, err := c.source(Consume, addr.Topic)
 	if err != nil && err.Code == errcode.UnknownTopic && (address.IsLive(addr.Topic, c.svc.opt.LiveSubjects) || !address.IsPlain(addr.Topic)) {
-		err = errcode.New(errcode.NotSupported, fmt.Sprintf("%q is a live subject: nothing of it is stored", request.Clip(addr.Topic)),
+		err = errcode.New(errcode.NotSupported, fmt.Sprintf("%q is a live subject: nothing of it is stored", errcode.Clip(addr.Topic)),
 			"SUB it before it is published to, or name a topic")
 	}
 	if err != nil {
@@ -61,10 +61,10 @@ func (c *Caller) source(action Action, name []byte) (source, *errcode.Error) {
 		return source{found[0], string(name), c.svc.opt.Subjects}, c.AuthorizeFound(action, string(name), found[0])
 	case len(found) > 1:
 		return source{}, errcode.New(errcode.NotSupported,
-			fmt.Sprintf("%s matches subjects of the topics %s and %s", request.Clip(name), c.mention(found[0]), c.mention(found[1])),
+			fmt.Sprintf("%s matches subjects of the topics %s and %s", errcode.Clip(name), c.mention(found[0]), c.mention(found[1])),
 			"name subjects of one topic")
 	case address.HasWildcard(name):
-		return source{}, errcode.New(errcode.NotSupported, fmt.Sprintf("no topic records subjects that match %s", request.Clip(name)), "name one topic")
+		return source{}, errcode.New(errcode.NotSupported, fmt.Sprintf("no topic records subjects that match %s", errcode.Clip(name)), "name one topic")
 	}
 	if err := c.broker.Topics().CheckRestoring(string(name)); err != nil {
 		return source{}, err

@@ -3,7 +3,6 @@ package service
 import (
 	"fmt"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -19,7 +18,7 @@ func (c *Client) rename(t *broker.Topic, subject []byte) ([]byte, *errcode.Error
 	}
 	c.placed.subject = renamed
 	if !jetstream.IsSubject(renamed) || !address.ValidSubject(renamed) {
-		return nil, errcode.New(errcode.BadName, fmt.Sprintf("the stream's subject transform turns %q into an invalid subject", request.Clip(subject)),
+		return nil, errcode.New(errcode.BadName, fmt.Sprintf("the stream's subject transform turns %q into an invalid subject", errcode.Clip(subject)),
 			"publish to another subject, or change subject_transform")
 	}
 	if c.routes.renamer != t {

@@ -228,7 +228,7 @@ func (r Route) IsLive(addr *address.Address, hasReply bool) (bool, *errcode.Erro
 	case bare && r.topic != nil && r.topic.Set.IsKept && r.client.dialect.Library: // a deleted topic blocks no service
 		return hasReply || r.client.staysLive(addr.Topic), nil
 	case r.live && !bare:
-		return false, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a live subject and has neither keys nor partitions", request.Clip(addr.Topic)),
+		return false, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a live subject and has neither keys nor partitions", errcode.Clip(addr.Topic)),
 			"publish to the bare subject, or to a topic")
 	case r.topic != nil || r.live:
 		return r.live, nil
@@ -263,7 +263,7 @@ func (r Route) ensureTopic(ctx context.Context, name []byte, id partition.ID) (t
 	case !address.IsPlain(name):
 		return nil, cmp.Or(c.Authorize(Create, Topic(string(name))), errcode.From(address.ValidPlainTopic(string(name)), errcode.BadName))
 	case r.live:
-		return nil, errcode.New(errcode.BadName, fmt.Sprintf("%q is a live subject by subjects.live", request.Clip(name)),
+		return nil, errcode.New(errcode.BadName, fmt.Sprintf("%q is a live subject by subjects.live", errcode.Clip(name)),
 			"publish to it with PUB, or name a topic")
 	default:
 		t, fault = c.createOnDemand(ctx, string(name), id)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -68,7 +67,7 @@ func NotInTransaction(what, hint string) *errcode.Error {
 // Publish works like Route.Place, and keeps a copy of the message.
 func (s *Staged) Publish(ctx context.Context, r Route, addr *address.Address, m *Message) (*handle.Partition, *errcode.Error) {
 	if name := jetstream.ConditionHeader(&m.Record); name != nil {
-		return nil, NotInTransaction(fmt.Sprintf("a record with the header %s", request.Clip(name)), "leave the header out")
+		return nil, NotInTransaction(fmt.Sprintf("a record with the header %s", errcode.Clip(name)), "leave the header out")
 	}
 	if r.topic != nil {
 		if _, err := s.addTopic(r.topic); err != nil {
@@ -193,7 +192,7 @@ func (s *Staged) recheckSubject(routes Resolver, m *RecordedMessage) *errcode.Er
 	}
 	if !r.recorded || r.topic.Meta.ID != m.topic.first.Meta.ID {
 		return errcode.New(errcode.TransactionAborted,
-			fmt.Sprintf("topic %s does not record %s any more", s.caller.mention(m.topic.first), request.Clip(m.Subject)), runAgain)
+			fmt.Sprintf("topic %s does not record %s any more", s.caller.mention(m.topic.first), errcode.Clip(m.Subject)), runAgain)
 	}
 	subject := m.Subject
 	if r.topic.Transform != nil {

@@ -140,7 +140,7 @@ func (c *Caller) existingTopic(name string) (*broker.Topic, *errcode.Error) {
 		return nil, err
 	}
 	if t, _ := c.broker.Topics().Recorder([]byte(name)); t != nil {
-		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("%s is a subject that topic %s records", request.Clip(name), c.mention(t)),
+		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("%s is a subject that topic %s records", errcode.Clip(name), c.mention(t)),
 			"name the topic; GET and SUB also read single subjects")
 	}
 	return nil, request.UnknownTopic(name)

@@ -76,7 +76,7 @@ func (c *Caller) checkSubjects(t *setting.Topic, recorded []string) *errcode.Err
 		for _, l := range s.opt.LiveSubjects {
 			if address.Overlap(p, l) {
 				return errcode.New(errcode.BadSetting,
-					fmt.Sprintf("subjects=%s overlaps with %s of subjects.live, whose subjects are not stored", request.Clip(p), l),
+					fmt.Sprintf("subjects=%s overlaps with %s of subjects.live, whose subjects are not stored", errcode.Clip(p), l),
 					"choose other subjects, or change subjects.live")
 			}
 		}

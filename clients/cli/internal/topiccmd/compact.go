@@ -49,8 +49,9 @@ func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name 
 	}
 	r := compactedJSON{Topic: name, Unanswered: countUnanswered(t)}
 	_, r.BytesBefore = held(t)
-	for pause := 10 * time.Millisecond; wait && !r.Done; pause = min(2*pause, time.Second) {
-		if err := backoff.Sleep(ctx, pause); err != nil {
+	pauses := backoff.Backoff{Min: 10 * time.Millisecond, Max: time.Second}
+	for try := 1; wait && !r.Done; try++ {
+		if err := pauses.Wait(ctx, try); err != nil {
 			return err
 		}
 		t, err = c.TopicInfo(ctx, name)

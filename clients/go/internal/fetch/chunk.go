@@ -3,6 +3,7 @@ package fetch
 import (
 	"fmt"
 
+	"github.com/trunkline-mq/trunkline/internal/wake"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -82,7 +83,7 @@ func (f *Fetcher) body(size int) []byte {
 func (f *Fetcher) pushLocked(c *Chunk) {
 	f.queue = append(f.queue, c)
 	f.bytes += c.size
-	signal(f.ready)
+	wake.Raise(f.ready)
 }
 
 // walk reads the headers of whole batches, up to the first one that is not plausible. It returns the offset after the

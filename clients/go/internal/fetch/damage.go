@@ -7,6 +7,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
+	"github.com/trunkline-mq/trunkline/internal/wake"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -46,7 +47,7 @@ func (f *Fetcher) beginVerificationLocked(p *partitionState, at record.Offset, l
 		return false
 	}
 	p.verification.pending, p.verification.offset = true, at
-	signal(f.suspect)
+	wake.Raise(f.suspect)
 	return true
 }
 

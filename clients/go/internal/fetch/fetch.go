@@ -11,6 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
+	"github.com/trunkline-mq/trunkline/internal/wake"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -291,7 +292,7 @@ func (f *Fetcher) End(err error) {
 	f.mu.Lock()
 	f.final = err
 	f.mu.Unlock()
-	signal(f.ready)
+	wake.Raise(f.ready)
 }
 
 // HasPartition reports whether a partition is read; id -1 stands for any partition of the topic.
@@ -369,16 +370,9 @@ func (f *Fetcher) Buffered() int64 {
 	return f.bytes
 }
 
-func signal(slot chan struct{}) {
-	select {
-	case slot <- struct{}{}:
-	default:
-	}
-}
-
 // interrupt makes all requesters choose partitions again.
 func (f *Fetcher) interrupt() {
-	signal(f.ready) // with UntilLatest, Next may have to return io.EOF now
+	wake.Raise(f.ready) // with UntilLatest, Next may have to return io.EOF now
 	f.home.interruptFetch()
 	f.mu.Lock()
 	leaders := slices.Clone(f.leaders)
@@ -390,7 +384,7 @@ func (f *Fetcher) interrupt() {
 
 // interruptFetch makes a requester choose partitions again. It sends a PING, because any command ends a waiting FETCH.
 func (r *requester) interruptFetch() {
-	signal(r.wake)
+	wake.Raise(r.wake)
 	r.mu.Lock()
 	w := r.waiting
 	r.mu.Unlock()
@@ -401,9 +395,9 @@ func (r *requester) interruptFetch() {
 
 // wakeLocked wakes the requesters that wait for room or for something to fetch.
 func (f *Fetcher) wakeLocked() {
-	signal(f.home.wake)
+	wake.Raise(f.home.wake)
 	for _, r := range f.leaders {
-		signal(r.wake)
+		wake.Raise(r.wake)
 	}
 }
 

@@ -118,7 +118,7 @@ func (tg *Tiering) find(ctx context.Context, r *request.Attach) (Topic, error) {
 	if t := tg.topics.Lookup(r.Source); t != nil && t.Meta.Tier.ID != "" { // it has another name there
 		return tg.inspect(ctx, t)
 	}
-	return Topic{}, errcode.New(errcode.UnknownTopic, fmt.Sprintf("object storage %s has no topic %s", tg.opt.URL, request.Clip(r.Source)),
+	return Topic{}, errcode.New(errcode.UnknownTopic, fmt.Sprintf("object storage %s has no topic %s", tg.opt.URL, errcode.Clip(r.Source)),
 		"trunkline tier ls shows its topics")
 }
 

@@ -147,7 +147,7 @@ func (s *snapshot) decide(r request.Move) error {
 	at := slices.IndexFunc(s.parts, func(p part) bool { return concerns(r, &p) })
 	if r.Topic != "" && at < 0 {
 		if !slices.ContainsFunc(s.parts, func(p part) bool { return p.topic == r.Topic }) {
-			return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", request.Clip(r.Topic)), "TOPIC LIST lists the topics")
+			return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", errcode.Clip(r.Topic)), "TOPIC LIST lists the topics")
 		}
 		return errcode.New(errcode.UnknownPartition, fmt.Sprintf("topic %s has no partition %d", r.Topic, r.Partition), "TOPIC INFO shows its partitions")
 	}

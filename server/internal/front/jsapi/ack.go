@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
@@ -20,7 +19,7 @@ func IsPlainAck(reply, payload []byte) bool { return len(reply) == 0 && string(p
 func (s *API) ParseAck(ctx context.Context, c *service.Client, m *jetstream.Message) (a *service.Ack, next *Request, _ *errcode.Error) {
 	d, ok := jetstream.ParseDelivery(m.Subject)
 	if !ok && jetstream.IsCutOff(m.Subject) {
-		return nil, nil, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is not the whole reply subject of a record", request.Clip(m.Subject)),
+		return nil, nil, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is not the whole reply subject of a record", errcode.Clip(m.Subject)),
 			"send the acknowledgement to the reply subject as it was received")
 	}
 	if !ok {
@@ -31,7 +30,7 @@ func (s *API) ParseAck(ctx context.Context, c *service.Client, m *jetstream.Mess
 		return nil, nil, nil
 	}
 	if a.Kind, a.Delay, a.Reason, ok = jetstream.ParseAck(m.Payload); !ok {
-		return nil, nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not an acknowledgement", request.Clip(m.Payload)),
+		return nil, nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not an acknowledgement", errcode.Clip(m.Payload)),
 			`send +ACK, -NAK {"delay":<ns>}, +WPI or +TERM`)
 	}
 	// Only the consumers of this API need a request. Their reply subjects lack the group's full name.

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
 	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
@@ -125,7 +125,7 @@ func isHangUp(err error) bool {
 func (c *conn) warn(why error) {
 	if c.srv.counts.refused.Add(1); c.srv.warnings.Allow() {
 		c.srv.opt.Logger.Warn("connection of a Kafka client closed; about one per second is logged",
-			"client", c.client.Address(), "client_id", request.Clip(c.clientID()), "err", fmt.Sprintf("%.400s", why))
+			"client", c.client.Address(), "client_id", errcode.Clip(c.clientID()), "err", fmt.Sprintf("%.400s", why))
 	}
 }
 
@@ -135,7 +135,7 @@ func (c *conn) explain(topic string, code int16, text *string) {
 	case kerr.InvalidRecord.Code, kerr.InvalidTimestamp.Code, kerr.MessageTooLarge.Code, kerr.InvalidTopicException.Code, kerr.PolicyViolation.Code:
 		if c.srv.refusals.Allow() {
 			c.srv.opt.Logger.Warn("request of a Kafka client refused; about one per second is logged",
-				"client", c.client.Address(), "client_id", request.Clip(c.clientID()), "topic", request.Clip(topic), "err", fmt.Sprintf("%.400s", *text))
+				"client", c.client.Address(), "client_id", errcode.Clip(c.clientID()), "topic", errcode.Clip(topic), "err", fmt.Sprintf("%.400s", *text))
 		}
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -84,7 +83,7 @@ func (c *conn) deleteGroups(ctx context.Context, r *kmsg.DeleteGroupsRequest) km
 	res := kmsg.NewPtrDeleteGroupsResponse()
 	for _, id := range r.Groups {
 		name := group.FromKafka(id)
-		_, err := service.DoAs(ctx, c.client, "GROUP DELETE "+request.Clip(name), service.DeleteKafkaGroup{Name: name})
+		_, err := service.DoAs(ctx, c.client, "GROUP DELETE "+errcode.Clip(name), service.DeleteKafkaGroup{Name: name})
 		res.Groups = append(res.Groups, kmsg.DeleteGroupsResponseGroup{Group: id, ErrorCode: c.groupCode(classicgroup.OK, err, kerr.GroupIDNotFound)})
 	}
 	return res

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/trunkline-mq/trunkline/internal/wake"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
@@ -29,7 +30,7 @@ func (m *memory) add(bytes int) int {
 		m.share.Set(m.used + m.kept)
 	}
 	if bytes < 0 {
-		signal(m.freed)
+		wake.Raise(m.freed)
 	}
 	return m.used
 }
@@ -47,13 +48,6 @@ func (m *memory) close() {
 	defer m.mu.Unlock()
 	m.closed = true
 	m.share.Set(0)
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // lend counts the bytes of a stalled partition's queue, or returns nil if there is no room.

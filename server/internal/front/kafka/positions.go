@@ -8,7 +8,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -160,7 +159,7 @@ func (c *conn) offsetDelete(ctx context.Context, r *kmsg.OffsetDeleteRequest) km
 		}
 	}
 	name := group.FromKafka(r.Group)
-	outcome, err := service.DoAs(ctx, c.client, "OffsetDelete "+request.Clip(name), service.DeleteOffsets{Name: name, Offsets: all})
+	outcome, err := service.DoAs(ctx, c.client, "OffsetDelete "+errcode.Clip(name), service.DeleteOffsets{Name: name, Offsets: all})
 	res := &kmsg.OffsetDeleteResponse{ErrorCode: c.groupCode(outcome, err, kerr.GroupIDNotFound)}
 	if res.ErrorCode != 0 {
 		return res

@@ -215,7 +215,7 @@ func (c *conn) awaitProduced(p *produced) kmsg.Response {
 			part.Partition = t.Partitions[j].Partition
 			next = next[1:]
 			if part.ErrorCode != 0 && p.request.Acks == 0 {
-				c.warn(fmt.Errorf("a Produce with acks=0 to %s/%d has failed: %s", request.Clip(t.Topic), part.Partition, *part.ErrorMessage))
+				c.warn(fmt.Errorf("a Produce with acks=0 to %s/%d has failed: %s", errcode.Clip(t.Topic), part.Partition, *part.ErrorMessage))
 				c.flush()
 				c.abort() // the client has no other way to notice
 				return nil

@@ -10,7 +10,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -164,7 +163,7 @@ func (c *conn) alterShareGroupOffsets(ctx context.Context, r *kmsg.AlterShareGro
 			ask.Offsets = append(ask.Offsets, service.Offset{Position: group.Position{Partition: at, Next: record.Offset(p.StartOffset)}})
 		}
 	}
-	_, err := service.DoAs(ctx, c.client, "AlterShareGroupOffsets "+request.Clip(ask.Name), ask)
+	_, err := service.DoAs(ctx, c.client, "AlterShareGroupOffsets "+errcode.Clip(ask.Name), ask)
 	res := &kmsg.AlterShareGroupOffsetsResponse{ErrorCode: c.shareAdminCode(err), ErrorMessage: message(err)}
 	if err != nil {
 		return res
@@ -185,7 +184,7 @@ func (c *conn) deleteShareGroupOffsets(ctx context.Context, r *kmsg.DeleteShareG
 	for i, t := range r.Topics {
 		ask.Topics[i].Topic = t.Topic
 	}
-	_, err := service.DoAs(ctx, c.client, "DeleteShareGroupOffsets "+request.Clip(ask.Name), ask)
+	_, err := service.DoAs(ctx, c.client, "DeleteShareGroupOffsets "+errcode.Clip(ask.Name), ask)
 	res := &kmsg.DeleteShareGroupOffsetsResponse{ErrorCode: c.shareAdminCode(err), ErrorMessage: message(err)}
 	if err != nil {
 		return res

@@ -3,8 +3,8 @@ package registry
 import (
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // Traffic counts the input and output of one connection, or of several together.
@@ -73,7 +73,7 @@ func (r *Registry) Clients(broker int32) []answer.Connection {
 		}
 		all = append(all, answer.Connection{
 			Broker: broker, ID: one.ID, Address: one.Address, User: one.User, Identity: one.Identity, Protocol: one.Protocol,
-			Name: request.Clip(one.Name), Lang: request.Clip(one.Lang), Version: request.Clip(one.ClientVersion),
+			Name: errcode.Clip(one.Name), Lang: errcode.Clip(one.Lang), Version: errcode.Clip(one.ClientVersion),
 			Start: one.Start.UTC(), IdleSeconds: min(time.Since(one.LastActive), time.Since(one.Start)).Truncate(time.Millisecond).Seconds(),
 			Subscriptions: one.Subscriptions, PendingBytes: one.Pending, BytesIn: one.BytesIn, BytesOut: one.BytesOut,
 		})

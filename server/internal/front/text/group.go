@@ -8,7 +8,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -80,7 +79,7 @@ func (c *conn) membership(cmd *line.Command, least, most int) (*service.Membersh
 	if m := c.groups.joined[string(name)]; m != nil {
 		return m, nil
 	}
-	return nil, errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is not a member of group %s", request.Clip(name)), "send JOIN first")
+	return nil, errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is not a member of group %s", errcode.Clip(name)), "send JOIN first")
 }
 
 // handleLeave handles LEAVE <group>.

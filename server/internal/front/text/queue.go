@@ -10,7 +10,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/iolock"
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
@@ -182,7 +181,7 @@ func (q *queueMember) stop(seen []byte) *errcode.Error {
 	if d, ok := jetstream.ParseDelivery(seen); ok {
 		last = &d
 	} else if string(seen) != "none" {
-		return errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not the reply subject of a record", request.Clip(seen)),
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not the reply subject of a record", errcode.Clip(seen)),
 			"send it as it was received, or seen=none")
 	}
 	if m := q.member.Load(); m != nil {

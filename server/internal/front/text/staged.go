@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"github.com/trunkline-mq/trunkline/internal/command"
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -71,7 +70,7 @@ func (c *conn) stageMessage(cmd *line.Command, addr *address.Address) (*handle.P
 	switch {
 	case err != nil:
 	case isLive:
-		err = service.NotInTransaction(fmt.Sprintf("a message for the live subject %s", request.Clip(addr.Topic)),
+		err = service.NotInTransaction(fmt.Sprintf("a message for the live subject %s", errcode.Clip(addr.Topic)),
 			"create a topic for it, or publish it after COMMIT")
 	case cmd.Verb == line.HPub && !c.opt.Headers:
 		err = errNoHeaders

@@ -12,7 +12,6 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 	"github.com/trunkline-mq/trunkline/server/internal/transport"
@@ -100,7 +99,7 @@ func (ws *WebSockets) admit(r *http.Request) *errcode.Error {
 	if _, originHost, _ := strings.Cut(origin, "://"); originHost == "" {
 		hint = "local files and sandboxed pages have no origin that can be listed; serve the page over HTTP, and list that origin in websocket.origins"
 	}
-	return errcode.New(errcode.NotAllowed, fmt.Sprintf("pages of the origin %q may not connect", request.Clip(origin)), hint)
+	return errcode.New(errcode.NotAllowed, fmt.Sprintf("pages of the origin %q may not connect", errcode.Clip(origin)), hint)
 }
 
 // Accept implements net.Listener.

@@ -42,19 +42,19 @@ func (c *Clock) Reading() Reading {
 // Survey returns the readings of the other brokers, and whether all have answered.
 type Survey func(context.Context) (_ []Reading, isComplete bool)
 
-const surveyPauseMin = 100 * time.Millisecond
+var surveyPauses = backoff.Backoff{Min: 100 * time.Millisecond, Max: saveEvery}
 
 // confirm gives a new clock the time of another broker. It accepts the wall clock if all brokers are new, or if none has
 // reported a time for retention.GapWait. It returns false if ctx ends first.
 func (c *Clock) confirm(ctx context.Context, survey Survey) bool {
 	began := time.Now()
-	for pause := surveyPauseMin; c.isNew.Load(); pause = min(2*pause, saveEvery) {
+	for try := 1; c.isNew.Load(); try++ {
 		all, isComplete := survey(ctx)
 		all = slices.DeleteFunc(all, func(r Reading) bool { return r.IsNew })
 		if len(all) > 0 || isComplete || time.Since(began) >= retention.GapWait {
 			c.steady.Resume(retention.Hands{Time: c.firstTime(all)})
 			c.isNew.Store(false)
-		} else if backoff.Sleep(ctx, pause) != nil {
+		} else if surveyPauses.Wait(ctx, try) != nil {
 			return false
 		}
 	}

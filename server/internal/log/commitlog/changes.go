@@ -27,7 +27,7 @@ func (k keyed[Key]) notify() {
 	}
 	k.of.changed[k.key] = struct{}{}
 	k.of.mu.Unlock()
-	signal(k.of.wake).notify()
+	channelWatcher(k.of.wake).notify()
 }
 
 // Watch adds the key to the set whenever Partition.Watch would signal, until Unwatch.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"sync"
+
+	"github.com/trunkline-mq/trunkline/internal/wake"
 )
 
 // watchers are the readers that wait for new records. Each commit wakes all of them and waits for none.
@@ -18,19 +20,14 @@ type watchers struct {
 // watcher is comparable. Its method must not block.
 type watcher interface{ notify() }
 
-// signal is the watcher for a channel with a buffer of one element.
-type signal chan<- struct{}
+// channelWatcher is the watcher for a channel with a buffer of one element.
+type channelWatcher chan<- struct{}
 
-func (s signal) notify() {
-	select {
-	case s <- struct{}{}:
-	default:
-	}
-}
+func (s channelWatcher) notify() { wake.Raise(s) }
 
 // Watch sends on c whenever the high watermark has moved, or the partition was trimmed or closed. It never blocks.
 // c needs a buffer of one element, so that a change between two checks is not missed. Unwatch ends this.
-func (p *Partition) Watch(c chan<- struct{}) { p.watchers.add(signal(c)) }
+func (p *Partition) Watch(c chan<- struct{}) { p.watchers.add(channelWatcher(c)) }
 
 func (w *watchers) add(c watcher) {
 	w.mu.Lock()
@@ -45,7 +42,7 @@ func (w *watchers) add(c watcher) {
 }
 
 // Unwatch ends Watch.
-func (p *Partition) Unwatch(c chan<- struct{}) { p.watchers.remove(signal(c)) }
+func (p *Partition) Unwatch(c chan<- struct{}) { p.watchers.remove(channelWatcher(c)) }
 
 func (w *watchers) remove(c watcher) {
 	w.mu.Lock()
@@ -73,8 +70,8 @@ func (w *watchers) await(ctx context.Context, check func() (bool, error)) error 
 		return err
 	}
 	woken := make(chan struct{}, 1)
-	w.add(signal(woken))
-	defer w.remove(signal(woken))
+	w.add(channelWatcher(woken))
+	defer w.remove(channelWatcher(woken))
 	for {
 		if done, err := check(); done || err != nil {
 			return err

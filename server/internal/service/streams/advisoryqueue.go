@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/wake"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -129,10 +130,7 @@ func (b *backlog) add(work func(context.Context)) {
 		b.dropped++
 	}
 	b.mu.Unlock()
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
+	wake.Raise(b.wake)
 }
 
 // run works until ctx ends.

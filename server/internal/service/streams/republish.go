@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -77,9 +78,9 @@ func (r *Role) runRepublishers() {
 
 // republisher publishes the commitlog.Backlog of one stream while this broker leads it. It belongs to one goroutine.
 type republisher struct {
-	opt       *Options
-	wake      chan struct{} // one element: the partition has changed
-	openPause time.Duration // before the next look at a partition that is not open
+	opt          *Options
+	wake         chan struct{} // one element: the partition has changed
+	openFailures int           // attempts in a row that have found the partition not open
 
 	// These are replaced when the topic, the rules or the leader change.
 	topic         *broker.Topic
@@ -123,10 +124,11 @@ func (r *republisher) follow(ctx context.Context) bool {
 	}
 	p, _ := r.topic.Open(0) // Partition could wait for a missing leader, and so delay a shutdown
 	if p == nil {
-		r.openPause = min(2*r.openPause+time.Millisecond, republishRetry)
-		return r.wait(ctx, nil, time.After(r.openPause)) != waitEnded
+		r.openFailures++
+		pauses := backoff.Backoff{Min: time.Millisecond, Max: republishRetry}
+		return r.wait(ctx, nil, time.After(pauses.Pause(r.openFailures))) != waitEnded
 	}
-	r.openPause = 0
+	r.openFailures = 0
 	leadership := p.Leadership()
 	if p != r.partition || !leadership.Leads {
 		r.endBacklog()

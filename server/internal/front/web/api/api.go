@@ -120,7 +120,7 @@ func New(g *web.Gate) http.Handler {
 }
 
 func unknownRoute(w http.ResponseWriter, r *http.Request, _ *service.Client) {
-	web.Fail(w, r, errcode.New(errcode.UnknownRoute, fmt.Sprintf("the API has no path %q", request.Clip(r.URL.Path)),
+	web.Fail(w, r, errcode.New(errcode.UnknownRoute, fmt.Sprintf("the API has no path %q", errcode.Clip(r.URL.Path)),
 		"paths begin with /v1/topics, /v1/groups, /v1/transactions, /v1/buckets, /v1/tier, /v1/mirrors, "+
 			"/v1/users or /v1/cluster, and a / in a name is %2F; GET /v1/openapi.yaml describes them"))
 }
@@ -130,7 +130,7 @@ func (c *call) dispatch(byMethod map[string]route) *errcode.Error {
 	if !ok {
 		allowed := strings.Join(slices.Sorted(maps.Keys(byMethod)), ", ")
 		c.w.Header().Set("Allow", allowed)
-		return errcode.New(errcode.BadMethod, fmt.Sprintf("this path has no method %s", request.Clip(c.r.Method)), "use "+allowed)
+		return errcode.New(errcode.BadMethod, fmt.Sprintf("this path has no method %s", errcode.Clip(c.r.Method)), "use "+allowed)
 	}
 	if err := c.checkInput(rt); err != nil {
 		return err

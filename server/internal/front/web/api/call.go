@@ -51,11 +51,11 @@ func (c *call) checkInput(rt route) *errcode.Error {
 	for _, name := range slices.Sorted(maps.Keys(c.query)) {
 		switch values := c.query[name]; {
 		case !slices.Contains(known, name):
-			return errcode.New(errcode.BadArgs, fmt.Sprintf("the parameter %q is not known", request.Clip(name)), hint)
+			return errcode.New(errcode.BadArgs, fmt.Sprintf("the parameter %q is not known", errcode.Clip(name)), hint)
 		case len(values) > 1 && name != "header" && name != "where":
 			return errcode.New(errcode.BadArgs, fmt.Sprintf("the parameter %s is given %d times", name, len(values)), "give it once")
 		case slices.Contains(flagNames, name) && !slices.Contains([]string{"", "true", "false"}, values[0]):
-			return errcode.New(errcode.BadArgs, fmt.Sprintf("%s is %q", name, request.Clip(values[0])), "write true or false")
+			return errcode.New(errcode.BadArgs, fmt.Sprintf("%s is %q", name, errcode.Clip(values[0])), "write true or false")
 		}
 	}
 	if rt.hasBody {
@@ -74,7 +74,7 @@ func (c *call) number(name string, least uint64) (int, *errcode.Error) {
 	}
 	n, err := strconv.ParseUint(c.query.Get(name), 10, 31)
 	if err != nil || n < least {
-		return -1, errcode.New(errcode.BadArgs, fmt.Sprintf("%s is %q", name, request.Clip(c.query.Get(name))), fmt.Sprintf("write a number from %d", least))
+		return -1, errcode.New(errcode.BadArgs, fmt.Sprintf("%s is %q", name, errcode.Clip(c.query.Get(name))), fmt.Sprintf("write a number from %d", least))
 	}
 	return int(n), nil
 }

@@ -23,7 +23,7 @@ type draft struct {
 // draftOf chooses a format in which an unedited value keeps its bytes.
 func draftOf(value []byte) draft {
 	text := string(value)
-	_, isText := clip(value, len(value))
+	_, isText := beginningOf(value, len(value))
 	switch {
 	case isText && !strings.Contains(text, "\r"):
 		return draft{"lf", text}
@@ -106,7 +106,7 @@ func (v *visit) unusedRevision(c natsbucket.Change) (uint64, *errcode.Error) {
 	}
 	newest := history.Entries[len(history.Entries)-1]
 	if newest.Operation == answer.OperationPut {
-		return 0, errcode.New(errcode.ExpectationFailed, "the key "+request.Clip(c.Key)+" exists already", "choose another name, or edit that key")
+		return 0, errcode.New(errcode.ExpectationFailed, "the key "+errcode.Clip(c.Key)+" exists already", "choose another name, or edit that key")
 	}
 	return newest.Revision, nil
 }

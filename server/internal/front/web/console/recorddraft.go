@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/natsbucket"
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -116,11 +115,11 @@ func (d *recordDraft) editedHeaders(lines []string) (all []record.Header, err *e
 		}
 		name, value, _ := strings.Cut(text, ":")
 		if name == text || name == "" {
-			return nil, errcode.New(errcode.BadHeaders, fmt.Sprintf("%q is not a header", request.Clip(text)), "write name: value")
+			return nil, errcode.New(errcode.BadHeaders, fmt.Sprintf("%q is not a header", errcode.Clip(text)), "write name: value")
 		}
 		h := record.Header{Key: []byte(strings.TrimSpace(name)), Value: []byte(strings.TrimSpace(value))}
 		if digits, hasPrefix := strings.CutPrefix(string(h.Value), "0x"); hasPrefix && d.binary[name] {
-			h.Value, err = parseHex("header "+request.Clip(name), digits)
+			h.Value, err = parseHex("header "+errcode.Clip(name), digits)
 			if err != nil {
 				return nil, err
 			}

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -22,7 +21,7 @@ func parsePartition(text string) (*partition.ID, *errcode.Error) {
 	}
 	id, err := strconv.ParseUint(text, 10, 31)
 	if err != nil {
-		return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not a partition", request.Clip(text)), "partitions are numbered from 0")
+		return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not a partition", errcode.Clip(text)), "partitions are numbered from 0")
 	}
 	return new(partition.ID(id)), nil
 }

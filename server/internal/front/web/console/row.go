@@ -121,7 +121,7 @@ func contentOf(b []byte, bytesMax int) *content {
 	if b == nil {
 		return nil
 	}
-	shown, isText := clip(b, bytesMax)
+	shown, isText := beginningOf(b, bytesMax)
 	c := &content{Format: "text", Line: line(b, lineBytes), Text: string(shown)}
 	var indented bytes.Buffer
 	switch {
@@ -134,8 +134,8 @@ func contentOf(b []byte, bytesMax int) *content {
 	return c
 }
 
-// clip returns at most n bytes, and whether they are text. It does not cut a character of a text.
-func clip(b []byte, n int) (_ []byte, isText bool) {
+// beginningOf returns at most n bytes, and whether they are text. It does not cut a character of a text.
+func beginningOf(b []byte, n int) (_ []byte, isText bool) {
 	end := min(n, len(b))
 	for end < len(b) && end > max(0, n-utf8.UTFMax) && !utf8.RuneStart(b[end]) {
 		end--
@@ -149,7 +149,7 @@ func clip(b []byte, n int) (_ []byte, isText bool) {
 
 // line returns at most n bytes as text or in hex.
 func line(b []byte, n int) string {
-	shown, isText := clip(b, n)
+	shown, isText := beginningOf(b, n)
 	text := string(shown)
 	if !isText {
 		text = fmt.Sprintf("0x%x", shown)

@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -32,7 +31,7 @@ func Profiles(gate *web.Gate, isOn func() bool) http.Handler {
 			refuseProfile(w, r, client.Refuse(errcode.New(errcode.NotAllowed, what, "ask an administrator")))
 			return
 		}
-		asked := "GET " + request.Clip(r.URL.RequestURI())
+		asked := "GET " + errcode.Clip(r.URL.RequestURI())
 		if err := checkProfile(r.URL, isOn()); err != nil {
 			client.Audit(asked, err.Code)
 			refuseProfile(w, r, err)

@@ -208,7 +208,7 @@ func (l *Log) prepare(m Message) (address.Address, *service.Message, *errcode.Er
 	var block []byte
 	for _, h := range m.Headers {
 		if h == "" || strings.ContainsAny(h, "\r\n") {
-			return addr, nil, errcode.New(errcode.BadHeaders, fmt.Sprintf("the header %q is not one line", request.Clip(h)), "write name: value")
+			return addr, nil, errcode.New(errcode.BadHeaders, fmt.Sprintf("the header %q is not one line", errcode.Clip(h)), "write name: value")
 		}
 		block = append(append(block, h...), "\r\n"...)
 	}
@@ -232,7 +232,7 @@ func (l *Log) prepare(m Message) (address.Address, *service.Message, *errcode.Er
 func addressOf(topic string, id *partition.ID) (address.Address, *errcode.Error) {
 	addr := address.ParseLiteral([]byte(topic))
 	if !address.ValidSubject(topic) && address.ValidTopic(topic) != nil || len(topic) > address.TopicBytesMax {
-		return addr, errcode.New(errcode.BadName, fmt.Sprintf("%q is not a valid topic or subject name", request.Clip(topic)),
+		return addr, errcode.New(errcode.BadName, fmt.Sprintf("%q is not a valid topic or subject name", errcode.Clip(topic)),
 			fmt.Sprintf("join words with single dots, without spaces, in at most %d bytes", address.TopicBytesMax))
 	}
 	if id != nil {

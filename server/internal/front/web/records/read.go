@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/where"
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -153,7 +152,7 @@ func ParseFrom(text string) (address.Position, Positions, *errcode.Error) {
 		off, badOffset := strconv.ParseUint(right, 10, 63)
 		if badID != nil || badOffset != nil {
 			return address.Position{}, nil, errcode.New(errcode.BadAddress,
-				fmt.Sprintf("%q is not <partition>@<offset>", request.Clip(part)), "pass next or the id of an event unchanged")
+				fmt.Sprintf("%q is not <partition>@<offset>", errcode.Clip(part)), "pass next or the id of an event unchanged")
 		}
 		at[partition.ID(id)] = record.Offset(off)
 	}
