@@ -163,6 +163,9 @@ var layers = map[string][]string{
 	"clients/go/internal/loopback": {},
 	"clients/go/tlfake":            {"protocol", "clients/go/internal/loopback"},
 	"clients/go/tltest":            {},
+	"clients/examples/group":       {"clients/go"},
+	"clients/examples/queue":       {},
+	"clients/examples/transaction": {"clients/go"},
 	"clients/trunkline":            {"clients/cli/program"},
 	"clients/cli":                  {"clients/cli/program"},
 	"clients/cli/program":          {"protocol", "clients/go", "clients/cli", "clients/internal"},
@@ -323,11 +326,11 @@ var knows = map[string][]string{
 	"github.com/go-zookeeper":               {"plugins/metadata/zookeeper", "plugins/metadata/zookeeper/zookeepertest"},
 	"github.com/nats-io/nats-server":        {"server/test/harness/natsd"},
 	"github.com/nats-io/nats.go": {
-		"plugins/bridge/nats", "server/internal/mirror",
+		"clients/examples/queue", "plugins/bridge/nats", "server/internal/mirror",
 		"server/test/harness/natsd", "server/test/harness/scenario", "server/test/harness/tokenclients",
 	},
 	"github.com/twmb/franz-go": {
-		"server/internal/front/kafka", "server/internal/front/kafka/wire",
+		"clients/examples/queue", "server/internal/front/kafka", "server/internal/front/kafka/wire",
 		"server/internal/mirror", "server/test/harness/kafkaconn", "server/test/harness/tokenclients",
 	},
 	"github.com/segmentio/kafka-go":         {},
