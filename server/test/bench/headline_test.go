@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/buildinfo"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -134,7 +135,7 @@ func BenchmarkHeadline(b *testing.B) {
 	}
 	results := newReport(chosen, run.saved.Rows)
 	fmt.Print("\n", run.saved.Description, results.details())
-	readme, err := results.readme()
+	readme, err := results.readme(buildinfo.Version(""))
 	if err != nil {
 		b.Fatalf("the run is incomplete, because a load failed or the time ran out: %v; with -results, the same command measures only these", err)
 	}
@@ -394,14 +395,14 @@ func TestHeadlineRunReplacesOnlyItsOwnResults(t *testing.T) {
 		measured[h.id] = measurement{Readings: byName, DiskLimits: []float64{map[bool]float64{false: 0.1, true: 2}[h.isOnCloudDisk()]}}
 	}
 	results := newReport(headlines, measured)
-	if loads := strings.Count(results.ratioTable(), "\n") - 2; loads > 12 || results.syncMillis != 0.1 || results.cloudSyncMillis != 2 {
+	loads := len(slices.CompactFunc(slices.Clone(results.findings), func(a, b finding) bool { return a.load == b.load }))
+	if loads > 12 || results.syncMillis != 0.1 || results.cloudSyncMillis != 2 {
 		t.Errorf("%d loads, and fsyncs of %v and %v ms", loads, results.syncMillis, results.cloudSyncMillis)
 	}
-	readme, err := results.readme()
+	readme, err := results.readme(buildinfo.Version(""))
 	must(t, err)
 	for _, c := range []struct{ source, text, want string }{
-		{"README.md", readme, "| Java: 100 partitions | Kafka | 4.0 | 4.0 | 2.0 | 4.0 |"},
-		{"README.md", readme, "| nats.go: live subject, 1 subscriber, 2 servers | nats-server | – | – | 2.0 | – |"},
+		{"README.md", readme, "| Both with their defaults | 9 (2.0) | 0 | 3 (0.5) |"},
 		{"docs/reference/benchmarks.md", results.details(), "| Both with their defaults | 8.00 ms | 4.00 ms | **0.5** | 0.50 (0.50 to 0.50) | 3 | 4 |"},
 	} {
 		old, err := os.ReadFile(filepath.Join("../../..", c.source))

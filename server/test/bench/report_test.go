@@ -39,19 +39,17 @@ type report struct {
 }
 
 // readme returns the section for the project's README. It refuses a report in which a load is missing.
-func (r report) readme() (string, error) {
+func (r report) readme(release string) (string, error) {
 	if len(r.missing) > 0 {
 		return "", fmt.Errorf("the loads %s have no result", strings.Join(r.missing, ","))
 	}
-	const intro = "The table shows Trunkline's speed divided by the other system's, so **a bold ratio means that Trunkline is slower**.\n" +
-		"By default, Trunkline waits for fsync on every replica, and Kafka and JetStream do not. Live subjects are not stored.\n" +
-		"The client and all servers share the cores of one small machine.\n"
-	notes := fmt.Sprintf("A load is level if the 95 %% confidence interval of its ratio includes 1. The interval is shown if it is not within\n"+
-		"%d %% of the ratio after %d rounds.\n", precisionPercent, roundsMax)
+	intro := "The table counts the loads in which Trunkline " + release + " is faster or slower than Kafka or nats-server, with its\n" +
+		"speed divided by theirs. By default, they do not wait for fsync. All processes share one small machine.\n"
+	notes := "A load is level if the 95 % confidence interval of its ratio includes 1.\n"
 	if slices.ContainsFunc(r.findings, func(f finding) bool { return f.isPeerCold }) {
-		notes += "Where a ratio is marked \"cold\", Kafka's JVM was still compiling, which favours Trunkline.\n"
+		notes += "\"Cold\" means that Kafka's JVM was still compiling in a load, which favours Trunkline.\n"
 	}
-	return intro + r.disks() + "\n" + r.ratioTable() + "\n" + notes, nil
+	return intro + r.disks() + "\n" + r.countTable() + "\n" + notes, nil
 }
 
 // disks returns a sentence for each disk that was measured.
@@ -65,30 +63,41 @@ func (r report) disks() (text string) {
 	return text
 }
 
-// ratioTable has a line for each load.
-func (r report) ratioTable() string {
-	heads := []string{"Load", "Compared with"}
-	for _, c := range headlineColumns {
-		heads = append(heads, string(c))
-	}
+// countTable has a line for each durability that was measured.
+func (r report) countTable() string {
 	var lines string
-	for i, first := range r.findings {
-		if i > 0 && r.findings[i-1].load == first.load {
-			continue
-		}
-		cells := map[column]string{}
+	for _, c := range headlineColumns {
+		var faster, level, slower []finding
 		for _, f := range r.findings {
-			if f.load == first.load {
-				cells[f.column] = f.cell()
+			switch {
+			case f.column != c:
+			case f.isLevel():
+				level = append(level, f)
+			case f.ratio < 1:
+				slower = append(slower, f)
+			default:
+				faster = append(faster, f)
 			}
 		}
-		line := []string{first.load, first.peer}
-		for _, c := range headlineColumns {
-			line = append(line, cmp.Or(cells[c], "–"))
+		if len(faster)+len(level)+len(slower) > 0 {
+			lines += tableLine(string(c), countAndRange(faster), strconv.Itoa(len(level)), countAndRange(slower))
 		}
-		lines += tableLine(line...)
 	}
-	return table(lines, heads...)
+	return table(lines, "Durability", "Faster", "Level", "Slower")
+}
+
+// countAndRange returns the number of findings, with their lowest and their highest ratio.
+func countAndRange(all []finding) string {
+	if len(all) == 0 {
+		return "0"
+	}
+	byRatio := func(a, b finding) int { return cmp.Compare(a.ratio, b.ratio) }
+	ratios := slices.Compact([]string{oneDecimal(slices.MinFunc(all, byRatio).ratio), oneDecimal(slices.MaxFunc(all, byRatio).ratio)})
+	text := strings.Join(ratios, " to ")
+	if slices.ContainsFunc(all, func(f finding) bool { return f.isPeerCold }) {
+		text += ", cold"
+	}
+	return fmt.Sprintf("%d (%s)", len(all), text)
 }
 
 // details returns each ratio with its interval, for the manual and the terminal.
@@ -104,7 +113,7 @@ func (r report) details() string {
 	return r.disks() + "\n" + table(lines, "Load", "Durability", "Trunkline", "Other system", "Result", "Ratio (95 % interval)", "Rounds", "Row")
 }
 
-// cell returns the result as the README shows it.
+// cell returns the result as the manual shows it.
 func (f finding) cell() string {
 	text := oneDecimal(f.ratio)
 	switch {
@@ -165,15 +174,19 @@ func TestReportShowsDisksAndNeverHidesAMissingLoad(t *testing.T) {
 		report          report
 		readme, details string // parts of them; an empty readme is refused
 	}{
-		{"one line for each load", report{findings: findings},
-			"|---|\n| live | nats-server | – | – | 2.0 | – |\n| write | Kafka | – | 2.0 | – | **0.5** (0.4 to 0.6) |\n\n",
+		{"one line for each durability", report{findings: findings},
+			"| Both with their defaults | 1 (2.0) | 0 | 0 |\n| Both with fsync, on a cloud disk | 0 | 0 | 1 (0.5) |\n\n",
 			"| write | Both with fsync | 2/s | 1/s | 2.0† | 2.00 (1.90 to 2.11) | 3 | 2 |\n"},
+		{"a range", report{findings: []finding{
+			findings[1], {estimate: estimate{3, 2, 4, 3}, column: withFsync}, {estimate: estimate{1, 0.9, 1.1, 3}, column: withFsync},
+		}},
+			"| Both with fsync | 2 (2.0 to 3.0) | 1 | 0 |", "level"},
 		{"disks", report{findings: findings, syncMillis: 0.141, cloudSyncMillis: 2.3},
 			"fsync takes 0.14 ms.\nOn the simulated cloud disk, it takes 2.30 ms.\n", "fsync takes 0.14 ms."},
-		{"cold", report{findings: []finding{{estimate: faster, isPeerCold: true}}}, `marked "cold"`, "2.0, cold"},
+		{"cold", report{findings: []finding{{estimate: faster, column: withFsync, isPeerCold: true}}}, `"Cold" means`, "2.0, cold"},
 		{"missing", report{findings: findings, missing: []string{"3"}}, "", "| **Not finished** | – | – | – | – | – | – | 3 |"},
 	} {
-		readme, err := c.report.readme()
+		readme, err := c.report.readme("0.7.0")
 		if (err != nil) != (c.readme == "") || !strings.Contains(readme, c.readme) {
 			t.Errorf("%s: got %v, want %q in\n%s", c.name, err, c.readme, readme)
 		}

@@ -13,8 +13,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
-// The test stops at the bridge example. That example and the later examples need more servers, so system/readme and
-// system/cluster run them.
+// The test stops at the bridge example. That example needs more servers, so system/readme runs it.
 func TestReadmeExamplesWorkOnOneServer(t *testing.T) {
 	t.Parallel()
 	server := harness.Start(t)

@@ -26,7 +26,7 @@ var fakeSessions = []string{
 	"SPEC.md/The text protocol a", "SPEC.md/Topic settings a", "SPEC.md/UNSUB a",
 
 	"README.md/Type the protocol a", "netcat.md/Publish and read a", "netcat.md/Publish and read b",
-	"netcat.md/Publish and read c", "netcat.md/Check the result a", "nats-compatibility.md/Typing the protocol a",
+	"netcat.md/Publish and read c", "netcat.md/Check the result a",
 }
 
 // The test replays against tlfake the sessions in fakeSessions, which the real server must pass too.

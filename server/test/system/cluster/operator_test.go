@@ -139,16 +139,15 @@ func TestTopicIsCopiedBetweenAClusterAndASingleBroker(t *testing.T) {
 	scenario.AwaitAnswer(t, at, "TOPIC INFO lone", `"isr":[1,2,3]`)
 }
 
-// This test runs the section "Kill a broker" of README.md. Package readme runs the other sections.
-func TestReadmeKillsABrokerAndReadsEverything(t *testing.T) {
+func TestFailoverGuideKillsABrokerAndReadsEverything(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../../README.md")
+	page, err := os.ReadFile("../../../../docs/guides/failover.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	blocks := regexp.MustCompile("(?s)\n## Kill a broker\n.*?```console\n(.*?)```.*?```console\n(.*?)```").FindStringSubmatch(string(page))
+	blocks := regexp.MustCompile("(?s)```console\n(.*?)```.*?```console\n(.*?)```").FindStringSubmatch(string(page))
 	if blocks == nil {
-		t.Fatal("the page has no such section")
+		t.Fatal("the page lacks its two examples")
 	}
 	l := up(t, t.TempDir(), onQuorum) // the default if ZooKeeper is not installed
 	defer l.end(syscall.SIGTERM)

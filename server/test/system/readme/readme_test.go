@@ -129,6 +129,7 @@ func lacksKcat(b manual.Block) bool {
 // runElsewhere names the packages that run the pages which need a cluster or further tools.
 var runElsewhere = map[string]string{
 	"docs/guides/cluster.md":    "system/cluster",
+	"docs/guides/failover.md":   "system/cluster",
 	"docs/guides/plugins.md":    "system/cluster",
 	"docs/guides/erase.md":      "system/standby",
 	"docs/guides/containers.md": "deploy/inside",
@@ -265,7 +266,7 @@ func playPage(t *testing.T, page string) {
 				t.Fatal(err)
 			}
 		}
-		if b.Kind != "console" || lacksKcat(b) || (page == "README.md" || page == "docs/guides/moves.md") && clusterLine.MatchString(b.Text) {
+		if b.Kind != "console" || lacksKcat(b) || page == "docs/guides/moves.md" && clusterLine.MatchString(b.Text) {
 			continue
 		}
 		for _, step := range harness.Steps(t, b.Text) {
