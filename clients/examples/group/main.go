@@ -63,7 +63,7 @@ func consume(ctx context.Context, client *trunkline.Client) error {
 	if err != nil {
 		return err
 	}
-	defer consumer.Close()
+	defer consumer.Close() // its error does not matter, because the loop commits everything
 	for left := len(orders); left > 0; {
 		records, err := consumer.Poll(ctx, left)
 		if err != nil {

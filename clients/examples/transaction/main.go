@@ -40,7 +40,7 @@ func run() error {
 	return billAll(ctx, client)
 }
 
-// billAll returns when the group has no lag. A service would continue until it is stopped.
+// billAll returns when the group has no lag. A service would leave out that check, and run until it is stopped.
 func billAll(ctx context.Context, client *trunkline.Client) error {
 	consumer, err := client.NewGroupConsumer(ctx, "billing", []string{"orders"}, trunkline.WithManualCommit())
 	if err != nil {

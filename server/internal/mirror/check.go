@@ -30,7 +30,7 @@ type Survey struct {
 	ACLs     []string        `json:"acls,omitempty"`
 	Notes    []string        `json:"notes,omitempty"`
 
-	Local Local
+	Local Local `json:"-"`
 }
 
 // SurveyedTopic is a selected topic or stream.
@@ -43,7 +43,7 @@ type SurveyedTopic struct {
 	Notes      []string `json:"notes,omitempty"`
 
 	needsOtherProtocol bool
-	Source             *SourceTopic
+	Source             *SourceTopic `json:"-"`
 }
 
 // SurveyedGroup is a consumer group, a share group or a durable consumer in one topic.

@@ -86,7 +86,7 @@ func (k *kafkaSource) listTopics(ctx context.Context) (map[string]*kafkaTopic, e
 
 var noTopicID [16]byte
 
-// Continues accepts the first id of a topic, which an upgrade of the source assigns. verify then compares the records.
+// Continues accepts the first id of a topic, which an upgrade of the source assigns. Verify then compares the records.
 func (s *kafkaTopic) Continues(_ context.Context, t *Topic) (bool, error) {
 	cluster, hadNoID := strings.CutSuffix(t.Local.State.Source, fmt.Sprintf("/%x", noTopicID))
 	for _, l := range t.Logs {

@@ -26,7 +26,7 @@ type Source interface {
 	Copy(ctx context.Context, logs []*CopiedLog, until time.Time)
 	// Visibility describes what the source may hide from the mirror's user.
 	Visibility() Visibility
-	// Omissions returns the notes that concern the whole mirror. It is called after follow or survey, with the topics
+	// Omissions returns the notes that concern the whole mirror. It is called after Follow or Survey, with the topics
 	// that can be copied. payloadMax is limits.payload of the local server.
 	Omissions(topics []string, payloadMax int64) []string
 	// Survey adds sizes, groups and users to the result of Check.
@@ -51,7 +51,7 @@ type Visibility struct {
 	withoutGroups []string // for each topic, while the mirror copies no group at all
 }
 
-// hiddenNote returns a note for visibility. format describes the hidden entries, with %s for the user.
+// hiddenNote returns a note for Visibility. format describes the hidden entries, with %s for the user.
 func hiddenNote(format, user string) string {
 	name := "the mirror's user"
 	if user != "" {
@@ -76,11 +76,11 @@ func openSource(ctx context.Context, c *bridge.Mirror, dialer nats.Dialer, fail 
 
 // SourceTopic is a topic or stream as one check has found it.
 type SourceTopic struct {
-	ID        string // see mirroring.State.Source; may be empty with err
+	ID        string // see mirroring.State.Source; may be empty with Err
 	Err       error  // why it cannot be copied; a refusal unless a retry may help
 	Logs      []SourceLog
 	Settings  setting.Topic
-	Rules     TopicRules // may be nil with err
+	Rules     TopicRules // may be nil with Err
 	notes     []string   // about settings that the copy does not honour
 	localKeys []string   // the source's settings for replication and tiering, which each cluster chooses for itself
 
@@ -96,11 +96,11 @@ type SourceTopic struct {
 	whyGrowing  string // why the topic never stops growing
 }
 
-// SourceLog has the offsets [start, end).
+// SourceLog has the offsets [Start, End).
 type SourceLog struct {
 	Start, End    record.Offset
-	FirstLive     record.Offset // the source has removed all messages below it; it may be less than start
-	HasLostStart  bool          // files are missing, so start is no decision to delete records
+	FirstLive     record.Offset // the source has removed all messages below it; it may be less than Start
+	HasLostStart  bool          // files are missing, so Start is no decision to delete records
 	Withheld      record.Offset // further offsets, which cannot be read yet
 	leader, Epoch int32         // 0 if the source has none; the epoch is -1 if it is unknown
 	Err           error         // why the offsets are unknown

@@ -50,7 +50,7 @@ func (s *Reader) Release() {
 	*s = Reader{}
 }
 
-// IsTrimmed reports whether the source reads log, and its next record is below the start.
+// IsTrimmed reports whether the reader reads log, and its next record is below the start.
 func (s *Reader) IsTrimmed(log *commitlog.Partition) bool {
 	if log == nil || s.Cursor.Partition() != log {
 		return false
