@@ -220,3 +220,27 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	}
 	t.Fatalf("not within %s: %s", patience, what)
 }
+
+func TestConnectionDuringAShutdownIsRefusedOutsideItsWait(t *testing.T) {
+	s, _ := brokerless(io.Discard)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Shutdown(t.Context())
+	var refusing, accepting sync.WaitGroup
+	accepting.Go(func() { _ = s.accept(l, &refusing) }) // it ends with the listener
+	peer, err := net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = peer.SetDeadline(time.Now().Add(patience))
+	r := bufio.NewReader(peer)
+	expect(t, r, "INFO {")
+	s.serving.Wait()
+	write(t, peer, "PING\r\n")
+	expect(t, r, "-ERR SHUTTING_DOWN")
+	_, _ = peer.Close(), l.Close()
+	accepting.Wait()
+	refusing.Wait()
+}

@@ -122,24 +122,36 @@ func (s *Server) Serve(l net.Listener, others ...net.Listener) error {
 	watches.Go(func() { s.endLostPulls(ctx) })
 	watches.Go(func() { s.expireAll(ctx) })
 	watches.Go(func() { s.pingIdle(ctx) })
+	var refusing sync.WaitGroup
 	defer func() {
+		refusing.Wait()
 		s.serving.Wait() // connections may outlive the listener, and expireAll must still time out their publishes
 		stop()
 		watches.Wait()
 	}()
 	var loops errgroup.Group
 	for _, other := range others {
-		loops.Go(func() error { return s.accept(other) })
+		loops.Go(func() error { return s.accept(other, &refusing) })
 	}
-	err := s.accept(l)
+	err := s.accept(l, &refusing)
 	for _, other := range others {
 		err = errors.Join(err, other.Close())
 	}
 	return errors.Join(err, loops.Wait())
 }
 
-func (s *Server) accept(l net.Listener) error {
-	return socket.Accept(l, s.opt.Logger, func(nc net.Conn) { s.serving.Go(func() { s.serve(newConn(s, s.offerTLS(nc))) }) })
+// accept serves the connections of l. Those that arrive during a shutdown join refusing, because Shutdown may already wait
+// for s.serving, which must not grow from zero then.
+func (s *Server) accept(l net.Listener, refusing *sync.WaitGroup) error {
+	return socket.Accept(l, s.opt.Logger, func(nc net.Conn) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		tasks := &s.serving
+		if s.closing {
+			tasks = refusing
+		}
+		tasks.Go(func() { s.serve(newConn(s, s.offerTLS(nc))) })
+	})
 }
 
 // serve runs one connection from its first byte to its last. A refused connection is greeted too, because the
