@@ -167,14 +167,8 @@ func (j *jobs) first(ctx context.Context) (record.Offset, error) {
 	return first, err
 }
 
-// count counts the open records from an offset on, and with read also their bytes.
-func (j *jobs) count(ctx context.Context, from record.Offset, read bool) (open size, err error) {
-	err = j.each(ctx, from, read, func(_ record.Offset, bytes int64) bool {
-		open = size{open.messages + 1, open.bytes + bytes}
-		return true
-	})
-	return open, err
-}
+// evictionsMax limits the records that one pass of evict remembers, and so can evict.
+const evictionsMax = 1 << 18
 
 // evict returns the offset after the oldest open records that exceed a limit, or 0 if there are none. It counts the
 // records from an offset on. Unless the stream is exact, at least the permitted bytes remain.
@@ -183,18 +177,41 @@ func (j *jobs) evict(ctx context.Context, from record.Offset, most size) (to rec
 	if !read && (most.messages < 0 || j.removed.Live(from, j.end) <= most.messages) {
 		return 0, nil
 	}
-	open, err := j.count(ctx, from, read)
-	if err != nil {
-		return 0, err
-	}
-	err = j.each(ctx, from, read, func(off record.Offset, bytes int64) bool {
-		open = size{open.messages - 1, open.bytes - bytes}
-		exceeds := most.messages >= 0 && open.messages >= most.messages ||
-			read && (j.exact && open.bytes+bytes > most.bytes || open.messages > 0 && open.bytes >= most.bytes)
-		if exceeds {
-			to = off + 1
+	for {
+		open, oldest, err := j.measure(ctx, max(from, to), read)
+		if err != nil {
+			return 0, err
 		}
-		return exceeds
+		for _, one := range oldest {
+			open = size{open.messages - 1, open.bytes - one.bytes}
+			exceeds := most.messages >= 0 && open.messages >= most.messages ||
+				read && (j.exact && open.bytes+one.bytes > most.bytes || open.messages > 0 && open.bytes >= most.bytes)
+			if !exceeds {
+				return to, nil
+			}
+			to = one.offset + 1
+		}
+		if len(oldest) < evictionsMax {
+			return to, nil
+		}
+	}
+}
+
+// measuredJob is an open record.
+type measuredJob struct {
+	offset record.Offset
+	bytes  int64
+}
+
+// measure counts the open records from an offset on, and with read also their bytes. It returns the oldest of them too,
+// because a concurrent check or purge may trim them. A second pass would then evict newer jobs in their place.
+func (j *jobs) measure(ctx context.Context, from record.Offset, read bool) (open size, oldest []measuredJob, err error) {
+	err = j.each(ctx, from, read, func(off record.Offset, bytes int64) bool {
+		open = size{open.messages + 1, open.bytes + bytes}
+		if len(oldest) < evictionsMax {
+			oldest = append(oldest, measuredJob{off, bytes})
+		}
+		return true
 	})
-	return to, err
+	return open, oldest, err
 }

@@ -246,6 +246,6 @@ func (s *Service) hasGaps(ctx context.Context, t *broker.Topic, p extent) bool {
 	if err != nil {
 		return true
 	}
-	open, err := jobs.count(ctx, first, false)
+	open, _, err := jobs.measure(ctx, first, false)
 	return err != nil || open.messages < int64(p.end-first)
 }

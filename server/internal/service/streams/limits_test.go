@@ -3,6 +3,7 @@ package streams
 import (
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
@@ -112,4 +113,22 @@ func TestFinishedJobsOfAnInexactQueueEvictNothingAfterTheirConsumerIsDeleted(t *
 	f.must(f.putConsumer(f.local, "all", ""))
 	f.s.applyLimits(t.Context(), f.topic())
 	expect(t, "messages", f.left(), "12")
+}
+
+func TestConcurrentChecksOfAFullQueueEvictNoFurtherJob(t *testing.T) {
+	const kept, jobBytes = 50, 36 // the values of the kept jobs have three digits
+	f := withStream(t, fmt.Sprint(workQueue, `,"max_bytes":`, kept*jobBytes), strings.Repeat("a", 150))
+	for round := range 800 {
+		f.publish("a")
+		var checks sync.WaitGroup
+		for range 4 {
+			checks.Go(func() { f.s.applyLimits(t.Context(), f.topic()) })
+		}
+		checks.Wait()
+		all, fault := present(t.Context(), f.topic())
+		f.must(fault)
+		if left := all[0].end - all[0].start; left != kept {
+			t.Fatalf("round %d has left %d jobs, want %d", round, left, kept)
+		}
+	}
 }
