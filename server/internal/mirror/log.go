@@ -26,7 +26,7 @@ type CopiedLog struct {
 	Topic *Topic
 	ID    partition.ID
 
-	End        record.Offset // of the copy; valid once located is set
+	End        record.Offset // end of the copy; valid once located is set
 	located    time.Time     // when the server last returned the end
 	ownStart   record.Offset // the start of the copy at that time
 	isTailDue  bool          // the start may have moved since

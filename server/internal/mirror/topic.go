@@ -62,7 +62,7 @@ type Topic struct {
 	Pending         string        // why its groups are incomplete
 	LacksDeletions  bool          // the copy may have messages that the source has deleted
 	GroupsFailure   string        // why committed offsets were not copied
-	Groups          []CopiedGroup // that follow the source
+	Groups          []CopiedGroup // the groups that follow the source
 	Warnings, notes []string
 }
 

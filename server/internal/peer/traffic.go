@@ -7,7 +7,7 @@ import (
 
 // Traffic describes the open connections with one broker. The counts leave out heartbeats and message headers.
 type Traffic struct {
-	Start                   time.Time // of the oldest connection
+	Start                   time.Time // start of the oldest connection
 	LastReceived            time.Time // heartbeats count
 	MessagesIn, MessagesOut int64
 	BytesIn, BytesOut       int64

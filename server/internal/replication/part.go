@@ -21,7 +21,7 @@ type part struct {
 	id     catalog.PartID
 	served *commitlog.Partition
 	log    *slog.Logger
-	wake   wake.Signal // of run
+	wake   wake.Signal // wakes the goroutine of run
 
 	topic      atomic.Pointer[Topic]
 	assignment atomic.Pointer[assignment] // changed with assigning held

@@ -168,7 +168,7 @@ type Subsz struct {
 	head
 	Page
 	NumSubscriptions int       `json:"num_subscriptions"`
-	Total            int       `json:"total"` // of the list
+	Total            int       `json:"total"` // length of the list before paging
 	List             []subInfo `json:"subscriptions_list,omitempty"`
 }
 

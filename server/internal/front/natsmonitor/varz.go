@@ -160,8 +160,8 @@ func (m *Monitor) statsz(c *service.Client) *statsz {
 // cpuMeter measures the CPU usage between requests, so that an idle server needs no timer.
 type cpuMeter struct {
 	mu     sync.Mutex
-	at     time.Time     // of the last measurement
-	used   time.Duration // until then
+	at     time.Time     // time of the last measurement
+	used   time.Duration // CPU time at the last measurement
 	result float64
 }
 

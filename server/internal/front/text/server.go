@@ -36,7 +36,7 @@ type Options struct {
 	JetStream    *jsapi.API
 	Monitor      *natsmonitor.Monitor // nil: the requests below $SYS.REQ are ordinary messages
 	Budget       *budget.Budget       // memory that all connections together may use for pending data
-	Registry     *registry.Registry   // of the connections of all protocols
+	Registry     *registry.Registry   // the connections of all protocols
 	Tuning       Tuning               // initial values; Tune changes them
 	Limits       line.Limits
 	Publish      time.Duration // how long a publish may wait for its outcome; 0: for ever

@@ -90,7 +90,7 @@ func (r *Role) ledBy(id int32) *ClusterInfo {
 type MetaCluster struct {
 	ClusterInfo
 	Size   int `json:"cluster_size,omitempty"`
-	Quorum int `json:"quorum_needed,omitempty"` // of the voters; 0: the metadata store is external
+	Quorum int `json:"quorum_needed,omitempty"` // voters needed for a majority; 0: the metadata store is external
 }
 
 // MetaCluster returns nil if there is no cluster. The leader is the controller, but there is none while the controller

@@ -48,8 +48,8 @@ func TestToolsShowNoHiddenNameToRestrictedUser(t *testing.T) {
 	expectNoHiddenName(t, toolOf("watcher", survivor).await("server report health 2", passed, "ORDERS/0", "a partition of a hidden stream"))
 }
 
-// addUsers adds the administrator root, the user stranger without rules, and the user watcher, who may describe the cluster,
-// ORDERS and its consumer billing.
+// addUsers adds three users. root is an administrator, and stranger has no rules. watcher may describe the cluster, the
+// stream ORDERS and its consumer billing.
 func addUsers(t *testing.T, c *testcluster.Cluster) {
 	t.Helper()
 	first := c.Brokers[0]
