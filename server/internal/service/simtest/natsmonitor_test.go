@@ -1,6 +1,7 @@
 package simtest
 
 import (
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
@@ -76,6 +78,52 @@ func TestEachChangeCausesOneAdvisory(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAdvisoriesOfChangesWaitForLevel10(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(2))
+		c.Broker(2).Stop() // the level does not rise without it
+		b := c.Broker(1)
+		b.Stop()
+		_, err := sim.Metadata(c).Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{{Key: "/cluster/level", Value: []byte("9")}}})
+		scenario.Must(t, err)
+		b.Start()
+		sub := watch(t, scenario.DialNATS(t, b), "$JS.EVENT.ADVISORY.STREAM.CREATED.*")
+		scenario.Ask(t, b, "TOPIC CREATE early replicas=1", "+OK")
+		if got := advisoriesOf(sub); len(got) > 0 {
+			t.Errorf("got the advisories %v at level 9, want none", got)
+		}
+		c.Broker(2).Start()
+		<-time.After(2 * c.Options.Session) // the controller raises the level meanwhile
+		scenario.Ask(t, b, "TOPIC CREATE late replicas=1", "+OK")
+		if got := advisoriesOf(sub); !slices.Equal(got, []string{"STREAM.CREATED.late"}) {
+			t.Errorf("got the advisories %v at level 10, want one for the new topic", got)
+		}
+	})
+}
+
+func TestDetailedHealthCheckRefusesWrongCredentials(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		scenario.AwaitHealth(t, c)
+		b := c.Brokers[0]
+		scenario.Ask(t, b, "USER ADD root admin=true password=correct-horse", "DATA")
+		c.Brokers[2].Kill()
+		<-time.After(2 * c.Options.Session)
+		for login, want := range map[string]int{
+			"":                    http.StatusOK, // only the broker's own readiness is checked
+			"root:correct-horse@": http.StatusServiceUnavailable,
+			"root:wrong-horse@":   http.StatusUnauthorized,
+		} {
+			response, err := b.HTTPClient().Get("http://" + login + b.HTTP + "/healthz?details=true")
+			scenario.Must(t, err)
+			_ = response.Body.Close()
+			if response.StatusCode != want {
+				t.Errorf("login %q: got %s, want %d", login, response.Status, want)
+			}
+		}
+	})
 }
 
 func TestAFailoverIsReportedAndFailsTheHealthCheck(t *testing.T) {

@@ -7,7 +7,9 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
 // makeInexact turns S into a stream of an earlier version, whose limits only this package applies.
@@ -131,4 +133,27 @@ func TestConcurrentChecksOfAFullQueueEvictNoFurtherJob(t *testing.T) {
 			t.Fatalf("round %d has left %d jobs, want %d", round, left, kept)
 		}
 	}
+}
+
+func TestLoweredLimitEvictsMoreJobsThanOnePassRemembers(t *testing.T) {
+	const kept, all = 3, evictionsMax + 10
+	f := withStream(t, workQueue, "")
+	partitions, fault := present(t.Context(), f.topic())
+	f.must(fault)
+	done := make(commitlog.Outcomes, all)
+	for range all {
+		f.must(faultOf(partitions[0].log.Publish(nil, &record.Record{Value: []byte("job")}, done)))
+	}
+	for range all {
+		f.must(faultOf((<-done).Err))
+	}
+	partitions, fault = present(t.Context(), f.topic())
+	f.must(fault)
+	open, err := f.s.openJobs(t.Context(), f.topic(), partitions[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	to, err := open.evict(t.Context(), 0, size{messages: kept, bytes: -1})
+	expect(t, "error", err, nil)
+	expect(t, "first kept job", to, all-kept)
 }
