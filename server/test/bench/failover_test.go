@@ -142,8 +142,8 @@ func (c *wideCluster) settle() {
 	})
 }
 
-// BenchmarkFailover kills each broker in turn, and at once sends a record to partitions from all over the cluster. It
-// reports the median time from the kill until the last record
+// BenchmarkFailover kills each of three voters in turn, and at once sends a record to partitions from all over the cluster.
+// It reports the median time from the kill until the last record
 //
 //   - of a Go Producer is acknowledged (ms-producer);
 //   - of a publisher at a surviving broker is acknowledged (ms-forwarded);
@@ -152,7 +152,9 @@ func BenchmarkFailover(b *testing.B) {
 	describe()
 	for _, partitions := range []int{fewPartitions, *manyPartitions} {
 		b.Run(fmt.Sprint("partitions=", partitions), func(b *testing.B) {
-			newFailover(startWide(b, partitions)).measure(inTurn, killBroker)
+			c := startVoters(b)
+			c.create(partitions)
+			newFailover(c).measure(inTurn, killBroker)
 		})
 	}
 }
