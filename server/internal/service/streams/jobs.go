@@ -167,7 +167,7 @@ func (j *jobs) first(ctx context.Context) (record.Offset, error) {
 	return first, err
 }
 
-// evictionsMax limits the records that one pass of evict remembers, and so can evict.
+// evictionsMax limits the records that evict holds in memory. To evict more, it measures the remaining records again.
 const evictionsMax = 1 << 18
 
 // evict returns the offset after the oldest open records that exceed a limit, or 0 if there are none. It counts the
@@ -183,12 +183,15 @@ func (j *jobs) evict(ctx context.Context, from record.Offset, most size) (to rec
 			return 0, err
 		}
 		for _, one := range oldest {
-			open = size{open.messages - 1, open.bytes - one.bytes}
-			exceeds := most.messages >= 0 && open.messages >= most.messages ||
-				read && (j.exact && open.bytes+one.bytes > most.bytes || open.messages > 0 && open.bytes >= most.bytes)
-			if !exceeds {
+			rest := size{open.messages - 1, open.bytes - one.bytes}
+			tooMany := most.messages >= 0 && open.messages > most.messages
+			tooLarge := j.exact && open.bytes > most.bytes
+			restFillsLimit := rest.messages > 0 && rest.bytes >= most.bytes
+			exceedsBytes := read && (tooLarge || restFillsLimit)
+			if !tooMany && !exceedsBytes {
 				return to, nil
 			}
+			open = rest
 			to = one.offset + 1
 		}
 		if len(oldest) < evictionsMax {
@@ -203,8 +206,8 @@ type measuredJob struct {
 	bytes  int64
 }
 
-// measure counts the open records from an offset on, and with read also their bytes. It returns the oldest of them too,
-// because a concurrent check or purge may trim them. A second pass would then evict newer jobs in their place.
+// measure counts the open records from an offset on, and with read also their bytes. It also returns the oldest records
+// that it counted. Reading them again instead would find newer records if a concurrent check or purge had trimmed the log.
 func (j *jobs) measure(ctx context.Context, from record.Offset, read bool) (open size, oldest []measuredJob, err error) {
 	err = j.each(ctx, from, read, func(off record.Offset, bytes int64) bool {
 		open = size{open.messages + 1, open.bytes + bytes}

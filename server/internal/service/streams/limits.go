@@ -246,6 +246,13 @@ func (s *Service) hasGaps(ctx context.Context, t *broker.Topic, p extent) bool {
 	if err != nil {
 		return true
 	}
-	open, _, err := jobs.measure(ctx, first, false)
-	return err != nil || open.messages < int64(p.end-first)
+	next := first
+	err = jobs.each(ctx, first, false, func(off record.Offset, _ int64) bool {
+		if off != next {
+			return false
+		}
+		next++
+		return true
+	})
+	return err != nil || next < p.end
 }

@@ -157,3 +157,15 @@ func TestLoweredLimitEvictsMoreJobsThanOnePassRemembers(t *testing.T) {
 	expect(t, "error", err, nil)
 	expect(t, "first kept job", to, all-kept)
 }
+
+func TestHasGapsOnlyIfAFinishedJobFollowsAnOpenOne(t *testing.T) {
+	for acked, want := range map[string]bool{"": false, "1": false, "123": false, "2": true, "3": true} {
+		f := withStream(t, "", "aaa")
+		f.must(f.putConsumer(f.local, "c", ""))
+		f.consume("c", acked)
+		f.makeInexact(interest)
+		all, fault := present(t.Context(), f.topic())
+		f.must(fault)
+		expect(t, "acknowledged "+acked, f.s.hasGaps(t.Context(), f.topic(), all[0]), want)
+	}
+}
