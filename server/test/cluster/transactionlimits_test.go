@@ -10,7 +10,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
@@ -94,8 +93,7 @@ func TestFirstTransactionInAnOutageNeedsLevel8AndAllBrokers(t *testing.T) {
 				for _, b := range slices.Backward(c.Brokers) {
 					b.Stop()
 				}
-				_, err := sim.Metadata(c).Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{{Key: "/cluster/level", Value: []byte("7")}}})
-				scenario.Must(t, err)
+				sim.SetLevel(t, c, 7)
 				for _, b := range running { // the level does not rise without the third
 					b.Start()
 				}

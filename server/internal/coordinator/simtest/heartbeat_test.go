@@ -10,7 +10,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
@@ -325,8 +324,7 @@ func TestKafkaMembersNeedLevel7(t *testing.T) {
 		old := g.cluster.Others(g.broker)[0]
 		old.Stop() // the level does not rise without it
 		g.broker.Stop()
-		_, err := sim.Metadata(g.cluster).Commit(g.Context(), metadata.Txn{Puts: []metadata.Put{{Key: "/cluster/level", Value: []byte("6")}}})
-		scenario.Must(g.T, err)
+		sim.SetLevel(g.T, g.cluster, 6)
 		g.broker.Start()
 		last := g.cluster.Others(g.broker)[1]
 		last.Stop()

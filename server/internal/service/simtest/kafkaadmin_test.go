@@ -12,7 +12,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
@@ -195,8 +194,7 @@ func TestACLsPrefixesAndSCRAMNeedLevel7(t *testing.T) {
 		c, as := startWithRoot(t)
 		c.Broker(2).Stop() // the level does not rise without it
 		c.Broker(1).Stop()
-		_, err := sim.Metadata(c).Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{{Key: "/cluster/level", Value: []byte("6")}}})
-		scenario.Must(t, err)
+		sim.SetLevel(t, c, 6)
 		c.Broker(1).Start()
 		root, admin := as("root", 1), loggedIn(t, c.Broker(1), "root hush")
 		wantAnswer(t, admin, "USER ADD a password=hush", `"name":"a"`)

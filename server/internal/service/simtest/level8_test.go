@@ -6,9 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
-	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 )
 
@@ -17,8 +15,7 @@ func TestSharedRulesAndKafkaSettingsNeedLevel8(t *testing.T) {
 		c, as := startWithRoot(t)
 		c.Broker(2).Stop() // the level does not rise without it
 		c.Broker(1).Stop()
-		_, err := sim.Metadata(c).Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{{Key: "/cluster/level", Value: []byte("7")}}})
-		scenario.Must(t, err)
+		sim.SetLevel(t, c, 7)
 		c.Broker(1).Start()
 		root, admin := as("root", 1), loggedIn(t, c.Broker(1), "root hush")
 		wantAnswer(t, admin, "GROUP CREATE g", "+OK")

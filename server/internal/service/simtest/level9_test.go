@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 )
@@ -15,8 +14,7 @@ func TestNewStreamOptionsNeedLevel9(t *testing.T) {
 		c.Broker(2).Stop() // the level does not rise without it
 		b := c.Broker(1)
 		b.Stop()
-		_, err := sim.Metadata(c).Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{{Key: "/cluster/level", Value: []byte("8")}}})
-		scenario.Must(t, err)
+		sim.SetLevel(t, c, 8)
 		b.Start()
 		scenario.DeclareStream(t, b, "CREATE", "OLD", `"compression":"s2"`)
 		for _, option := range []string{

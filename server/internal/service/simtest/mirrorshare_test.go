@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 )
@@ -16,8 +15,7 @@ func TestMirroredShareGroupsNeedLevel9(t *testing.T) {
 		c.Broker(2).Stop() // the level does not rise without it
 		b := c.Broker(1)
 		b.Stop()
-		_, err := sim.Metadata(c).Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{{Key: "/cluster/level", Value: []byte("8")}}})
-		scenario.Must(t, err)
+		sim.SetLevel(t, c, 8)
 		b.Start()
 		for _, name := range []string{"workers", "jobs:workers"} {
 			body := fmt.Sprintf(`{"groups":[{"name":%q,"transient":true,"settings":{"share":"records","ack":"explicit"}}]}`, name)

@@ -10,7 +10,6 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
@@ -86,8 +85,7 @@ func TestAdvisoriesOfChangesWaitForLevel10(t *testing.T) {
 		c.Broker(2).Stop() // the level does not rise without it
 		b := c.Broker(1)
 		b.Stop()
-		_, err := sim.Metadata(c).Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{{Key: "/cluster/level", Value: []byte("9")}}})
-		scenario.Must(t, err)
+		sim.SetLevel(t, c, 9)
 		b.Start()
 		sub := watch(t, scenario.DialNATS(t, b), "$JS.EVENT.ADVISORY.STREAM.CREATED.*")
 		scenario.Ask(t, b, "TOPIC CREATE early replicas=1", "+OK")

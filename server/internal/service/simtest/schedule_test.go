@@ -305,8 +305,7 @@ func TestSchedulesNeedLevel7(t *testing.T) {
 		c.WaitReplicated()
 		c.Brokers[2].Stop() // the level does not rise without it
 		c.Brokers[0].Stop()
-		_, err := sim.Metadata(c).Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{{Key: "/cluster/level", Value: []byte("6")}}})
-		scenario.Must(t, err)
+		sim.SetLevel(t, c, 6)
 		c.Brokers[0].Start()
 		c.Brokers[1].Stop()
 		c.Brokers[1].Start()

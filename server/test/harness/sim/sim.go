@@ -176,6 +176,16 @@ func Metadata(c *testcluster.Cluster) metadata.Store {
 	return client
 }
 
+// SetLevel stores a cluster level, as if an earlier release had formed the cluster. The controller raises the level again
+// once all brokers run.
+func SetLevel(t testing.TB, c *testcluster.Cluster, level int) {
+	t.Helper()
+	put := metadata.Put{Key: "/cluster/level", Value: []byte(strconv.Itoa(level))}
+	if _, err := Metadata(c).Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{put}}); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // directLink has no faults and takes no time.
 type directLink struct{}
 

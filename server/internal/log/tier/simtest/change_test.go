@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
@@ -64,8 +63,7 @@ func TestEvictionFreesACompletelyFullDisk(t *testing.T) {
 func TestTieringNeedsLevel7(t *testing.T) {
 	run(t, testcluster.Options{}, "", func(t *testing.T, c *tiered) {
 		testcluster.Kill(c.Brokers...)
-		_, err := sim.Metadata(c.Cluster).Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{{Key: "/cluster/level", Value: []byte("6")}}})
-		scenario.Must(t, err)
+		sim.SetLevel(t, c.Cluster, 6)
 		pause(5 * time.Second)
 		b := c.Brokers[0]
 		b.Start() // the level does not rise without the others
