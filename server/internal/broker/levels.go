@@ -28,6 +28,7 @@ const (
 	Level8        = datadir.Format8        // likewise
 	Level9        = datadir.Format9        // likewise
 	Level10       = datadir.Format10       // likewise
+	Level11       = datadir.Format11       // likewise
 )
 
 // firstVersion returns the first release that supports a level. Errors name it, because operators install versions.
@@ -43,8 +44,10 @@ func firstVersion(level int) string {
 		return "0.5.0"
 	case level == Level9:
 		return "0.6.0"
-	default:
+	case level == Level10:
 		return "0.7.0"
+	default:
+		return "0.8.0"
 	}
 }
 

@@ -52,7 +52,7 @@ import (
 
 // Level is the highest level that this version supports. A new kind of metadata, or a request that earlier versions do
 // not know, needs a higher one. Brokers use it when the cluster has reached it.
-const Level = broker.Level10
+const Level = broker.Level11
 
 // Options configure a Node.
 type Options struct {

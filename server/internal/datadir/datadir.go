@@ -33,7 +33,7 @@ import (
 // versions would admit everybody. Earlier versions have set FormatJournal while their journal was in use.
 // It becomes FormatRemovals for good before records leave the middle of a log, because earlier versions would show them.
 // It becomes FormatKafka for good before state is stored that only Kafka's clients cause, which earlier versions would lose.
-// Format7 to Format10 are the same for the state that docs/guides/upgrade.md lists. The directory has at least Format7
+// Format7 to Format11 are the same for the state that docs/guides/upgrade.md lists. The directory has at least Format7
 // while the journal may have records that the segments lack, and Format8 if that journal has grown.
 const (
 	FormatAlone    = 1
@@ -46,6 +46,7 @@ const (
 	Format8        = 8
 	Format9        = 9
 	Format10       = 10
+	Format11       = 11
 )
 
 // AnyBroker stands for the number that the directory has. A new directory gets the number 1.
@@ -284,9 +285,9 @@ func (d *Dir) identify() error {
 	case err != nil:
 		return fmt.Errorf("%s is damaged: it names no format; restore it from a backup, or choose another data directory with --data", path)
 	}
-	if format > Format10 {
+	if format > Format11 {
 		return fmt.Errorf("data directory %s has format %d, this server reads up to %d: start a newer version, or choose another with --data",
-			d.Path, format, Format10)
+			d.Path, format, Format11)
 	}
 	if err := d.checkEphemeral(props["ephemeral"] == "true"); err != nil {
 		return err
