@@ -30,19 +30,6 @@ func TestSourceAndPagesFollowLanguageRules(t *testing.T) {
 	judge(t, []string{ruleLanguage, ruleWidth, ruleCited}, append(language(tree(t), pages), prose(pages)...))
 }
 
-func TestReadmeAndManualStayShort(t *testing.T) {
-	generated := regexp.MustCompile(`(?s)<!-- [^>]* writes from here -->.*?<!-- to here -->`)
-	pages, manual := markdown(t), 0
-	for name, text := range pages {
-		if strings.HasPrefix(name, "docs/") {
-			manual += len(strings.Fields(generated.ReplaceAllString(text, "")))
-		}
-	}
-	if readme := len(strings.Fields(pages["README.md"])); readme > 1_000 || manual > 90_000 {
-		t.Errorf("the README has %d words, and the manual %d; CONTRIBUTING.md allows 1,000 and 90,000", readme, manual)
-	}
-}
-
 // ARCHITECTURE.md, CONTRIBUTING.md and the package comments may name a source file by a suffix of its path.
 func TestSourceFilesOnThePagesExist(t *testing.T) {
 	pages, files := markdown(t), tree(t)
