@@ -148,20 +148,31 @@ func (t *Topic) kafkaText() string {
 	if t.Kafka.Query == "" {
 		return ""
 	}
-	return encodeKafka(t.kafkaStored())
+	return encodeKafka(queryOf(t.kafkaStored()))
 }
 
-func encodeKafka(configs map[string]string) string {
+func queryOf(configs map[string]string) url.Values {
 	query := url.Values{}
 	for name, value := range configs {
 		query.Set(name, value)
 	}
+	return query
+}
+
+func encodeKafka(query url.Values) string {
 	return strings.ReplaceAll(query.Encode(), "%2C", ",")
 }
 
+// readKafka limits the size of the stored form, in which percent-encoding can make the text longer.
 func readKafka(t *Topic, text string) bool {
+	query, _ := url.ParseQuery(text) // parseKafka reports the error
+	return len(encodeKafka(query)) <= kafkaBytesMax && parseKafka(t, text)
+}
+
+// parseKafka accepts any size, because earlier versions have stored values above the limit.
+func parseKafka(t *Topic, text string) bool {
 	query, err := url.ParseQuery(text)
-	if err != nil || len(text) > kafkaBytesMax {
+	if err != nil {
 		return false
 	}
 	for name, values := range query {
@@ -225,7 +236,7 @@ func (t *Topic) ChangeKafka(changes []KafkaChange, replace bool, p Preset) *errc
 			return err
 		}
 	}
-	text := encodeKafka(next)
+	text := encodeKafka(queryOf(next))
 	if len(text) > kafkaBytesMax {
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("the configurations of a topic have at most %d bytes together", kafkaBytesMax),
 			"leave out those without an effect")

@@ -102,3 +102,15 @@ func TestChangeKafkaKeepsUnspecifiedSettings(t *testing.T) {
 		}
 	}
 }
+
+func TestKafkaSettingIsLimitedInItsStoredForm(t *testing.T) {
+	const name = "message.format.version="
+	set := Defaults()
+	if set.Set("kafka", name+strings.Repeat("/", 1900)) == nil {
+		t.Errorf("a value is accepted whose stored form has %d bytes", len(set.Text()["kafka"]))
+	}
+	stored := name + strings.Repeat("%2F", 1900)
+	if loaded, err := Parse(map[string]string{"kafka": stored}); err != nil || loaded.Text()["kafka"] != stored {
+		t.Errorf("such a value of an earlier version does not load: %v", err)
+	}
+}

@@ -198,9 +198,14 @@ func Parse(texts map[string]string) (Topic, error) {
 	t := Defaults()
 	t.DuplicateWindow, t.Replicas, t.UsesCompaction = 0, 1, texts["cleanup"] != ""
 	for _, key := range slices.Sorted(maps.Keys(texts)) { // cleanup comes before the retention that it resets
-		if value := texts[key]; key == restoringKey {
+		if key == restoringKey {
 			t.Restoring = true
-		} else if err := t.Set(key, value); err != nil {
+			continue
+		}
+		if key == "kafka" && parseKafka(&t, texts[key]) {
+			continue
+		}
+		if err := t.Set(key, texts[key]); err != nil {
 			return t, err
 		}
 	}
