@@ -23,6 +23,10 @@ func TestStreamConfigRejectsUnsupportedFeatures(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"name":"S","max_age":1}`:                             "max age",
 		`{"name":"S","metadata":{"trunkline.partitions":"x"}}`: "is not a number",
+		`{"name":"S","subjects":[""]}`:                         "invalid subject",
+		`{"name":"S","subjects":["a,b"]}`:                      "invalid subject",
+		`{"name":"S","num_replicas":-1}`:                       "negative",
+		`{"name":"S","subject_delete_marker_ttl":1000000000,"allow_rollup_hdrs":true,"deny_purge":true}`: "purge permission",
 	} {
 		c := decode[StreamConfig](t, text)
 		c.setDefaults()
@@ -41,6 +45,30 @@ func TestStreamConfigHasTheDefaultsOfJetStream(t *testing.T) {
 	want := []string{"subjects=S", "retention.time=1m", "retention.bytes=250", "sync=batch", "duplicate.window=1m", "message.bytes=1MiB"}
 	if got := c.settings(); !slices.Equal(got, want) {
 		t.Errorf("settings %q, want %q", got, want)
+	}
+}
+
+func TestSealingKeepsTheDuplicateWindowOfMaxAge(t *testing.T) {
+	c := StreamConfig{Name: "S", MaxAge: int64(time.Minute), streamFlags: streamFlags{Sealed: true}}
+	c.setDefaults()
+	if c.MaxAge != 0 || c.Duplicates != int64(time.Minute) {
+		t.Errorf("%+v", c)
+	}
+}
+
+func TestNegativeValuesMeanTheDefaults(t *testing.T) {
+	stream := decode[StreamConfig](t, `{"name":"S","max_msgs":-2,"max_bytes":-2,"max_msgs_per_subject":-2,"max_msg_size":-2,"max_consumers":-2}`)
+	plain := StreamConfig{Name: "S"}
+	stream.setDefaults()
+	plain.setDefaults()
+	if !sameStream(stream, plain) {
+		t.Errorf("got %+v, want %+v", stream, plain)
+	}
+	c := decode[ConsumerConfig](t, `{"durable_name":"c","max_deliver":-2,"max_ack_pending":-2,"max_waiting":-1,"max_batch":-1,"max_expires":-1}`)
+	c.replaceNegatives()
+	c.setDefaults()
+	if c.check() != nil || c.MaxDeliver != -1 || c.MaxAckPending != -1 || c.MaxWaiting != maxWaitingDefault || c.pullConfig != (pullConfig{}) {
+		t.Errorf("%+v: %v", c, c.check())
 	}
 }
 

@@ -62,6 +62,7 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 	if fault := c.checkPedantic(); fault != nil {
 		return info, fault
 	}
+	c.replaceNegatives()
 	if fault := c.inheritLimits(t.Set.Stream.Config.ConsumerLimits); fault != nil {
 		return info, fault
 	}
@@ -170,6 +171,8 @@ func checkName(stream, name string) *Fault {
 
 // sameConsumer reports whether two configurations mean the same.
 func sameConsumer(a, b ConsumerConfig) bool {
+	a.replaceNegatives() // earlier versions have stored them
+	b.replaceNegatives()
 	return string(storedConsumer{Config: a}.encode()) == string(storedConsumer{Config: b}.encode())
 }
 

@@ -209,10 +209,6 @@ func (c *ConsumerConfig) checkPull() *Fault {
 		return badConsumer(10088, "consumer idle heartbeat requires a push based consumer")
 	case c.FlowControl:
 		return badConsumer(10089, "consumer flow control requires a push based consumer")
-	case c.MaxWaiting < 0:
-		return badConsumer(10087, "consumer max waiting needs to be positive")
-	case c.MaxBatch < 0:
-		return badConsumer(10114, "consumer max request batch needs to be > 0")
 	case c.MaxExpires != 0 && c.MaxExpires < int64(time.Millisecond):
 		return badConsumer(10115, "consumer max request expires needs to be >= 1ms")
 	}

@@ -62,6 +62,19 @@ func (c *ConsumerConfig) checkPedantic() *Fault {
 	return nil
 }
 
+// replaceNegatives gives the negative values that checkPedantic refuses the meaning that they have in nats-server.
+func (c *ConsumerConfig) replaceNegatives() {
+	for _, limit := range []*int{&c.MaxDeliver, &c.MaxAckPending} {
+		*limit = max(*limit, -1)
+	}
+	for _, count := range []*int{&c.MaxWaiting, &c.MaxBatch, &c.MaxBytes} {
+		*count = max(*count, 0)
+	}
+	for _, ns := range []*int64{&c.MaxExpires, &c.Heartbeat, &c.Inactive, &c.PriorityTimeout} {
+		*ns = max(*ns, 0)
+	}
+}
+
 // hasDefaultAckWait reports whether the consumer gets this ack_wait because it has none.
 func (c *ConsumerConfig) hasDefaultAckWait(ns int64) bool {
 	return c.AckWait == 0 && ns == int64(ackWaitDefault) && (c.AckPolicy == ackExplicit || c.AckPolicy == ackAll)

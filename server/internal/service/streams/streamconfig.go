@@ -90,25 +90,32 @@ func (c *StreamConfig) setDefaults() {
 	if c.PersistMode == "default" {
 		c.PersistMode = ""
 	}
-	for _, limit := range []*int64{&c.MaxMsgs, &c.MaxBytes, &c.MaxMsgsPer, &c.MaxMsgSize} {
-		orElse(limit, -1)
-	}
-	orElse(&c.MaxConsumers, -1)
-	if c.MarkerTTL > 0 { // a marker is a rollup with a time to live
-		c.AllowTTL, c.AllowRollup, c.DenyPurge = true, true, false
-	}
-	if c.AllowSchedules && !c.AllowRollup { // a schedule is a rollup of its subject
+	c.setLimitDefaults()
+	c.AllowTTL = c.AllowTTL || c.MarkerTTL > 0
+	if (c.MarkerTTL > 0 || c.AllowSchedules) && !c.AllowRollup { // markers and schedules are rollups of their subjects
 		c.AllowRollup = true
 		c.DenyPurge = false
-	}
-	if c.Sealed {
-		c.MaxAge, c.MarkerTTL, c.Discard, c.DenyDelete, c.DenyPurge, c.AllowRollup = 0, 0, "new", true, true, false
 	}
 	if c.Duplicates == 0 && len(c.Sources) == 0 {
 		c.Duplicates = int64(duplicatesDefault)
 		if c.MaxAge > 0 {
 			c.Duplicates = min(c.Duplicates, c.MaxAge)
 		}
+	}
+	if c.Sealed {
+		c.MaxAge, c.MarkerTTL, c.Discard, c.DenyDelete, c.DenyPurge, c.AllowRollup = 0, 0, "new", true, true, false
+	}
+}
+
+// setLimitDefaults replaces each value that means "no limit" with -1.
+func (c *StreamConfig) setLimitDefaults() {
+	for _, limit := range []*int64{&c.MaxMsgs, &c.MaxBytes, &c.MaxMsgsPer, &c.MaxMsgSize} {
+		if *limit <= 0 {
+			*limit = -1
+		}
+	}
+	if c.MaxConsumers <= 0 {
+		c.MaxConsumers = -1
 	}
 }
 
@@ -125,6 +132,10 @@ func (c *StreamConfig) check() *Fault {
 	switch {
 	case address.ValidPlainTopic(c.Name) != nil || strings.Contains(c.Name, "."):
 		return newFault(500, codeInvalidConfig, fmt.Sprintf("the stream name %q is not allowed: use A-Z a-z 0-9 _ -", c.Name))
+	case slices.ContainsFunc(c.Subjects, isUnstorable):
+		return invalid("invalid subject: a subject of a stream cannot be empty or contain a comma")
+	case c.Replicas < 0:
+		return newFault(400, 10133, "replicas count cannot be negative")
 	case c.Retention != retentionLimits && c.Retention != retentionInterest && c.Retention != retentionWork:
 		return newFault(400, codeInvalidJSON, fmt.Sprintf("invalid JSON: the retention %q is unknown: use limits, interest or workqueue", c.Retention))
 	case c.Discard != "old" && c.Discard != "new":
@@ -153,6 +164,9 @@ func (c *StreamConfig) check() *Fault {
 	}
 	return cmp.Or(c.checkStorage(), c.checkSources(), c.checkTransform(), c.checkRepublish())
 }
+
+// isUnstorable reports whether a subject would change in the topic's setting, which joins the subjects with commas.
+func isUnstorable(subject string) bool { return subject == "" || strings.Contains(subject, ",") }
 
 func (c *StreamConfig) checkStorage() *Fault {
 	isAsync := c.PersistMode == setting.PersistAsync
@@ -301,6 +315,7 @@ func configOf(t *broker.Topic) StreamConfig {
 func (c *StreamConfig) describes(t *broker.Topic) bool {
 	have := stored(t).Config
 	have.Replicas = c.Replicas
+	have.setLimitDefaults() // earlier versions have stored other negative values
 	return (c.Replicas <= 1 || c.Replicas == t.Set.Replicas) && sameStream(*c, have)
 }
 
