@@ -41,7 +41,8 @@ func All() []Setting {
 				"with fsync at a fixed interval (interval), or when the operating system decides (never)."},
 		{Key: "retention.time", Default: "7d", Range: "at least 1s, or -1 for no limit",
 			Effect: "How long records are kept after the server writes them. " +
-				"Deletion can be late by a quarter of this time or by one minute, whichever is longer."},
+				"Deletion can be late by a quarter of this time or by one minute, whichever is longer. " +
+				"After you lower it, older records stay until the newest record of their segment expires."},
 		{Key: "retention.bytes", Default: "-1", Range: "a size, or -1 for no limit",
 			Effect: "The partition size above which the oldest records are deleted. " +
 				"A partition can grow to 1.25 times this size or to 64 KiB, whichever is larger."},

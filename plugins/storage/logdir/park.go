@@ -11,7 +11,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
-	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // activeUse tracks the users of the active file. Guarded by Log.mu.
@@ -27,8 +26,6 @@ type activeUse struct {
 	trims         atomic.Int32 // calls of Trim and Expire in progress
 	isStartUnsure atomic.Bool  // the last trim has ended without an answer
 	pluginEnds    int          // number of plugin processes in a row that ended while they opened this log
-
-	loweredAt record.Offset // the end of the log when its size limit was lowered on a full disk
 }
 
 func (l *Log) parked() bool {

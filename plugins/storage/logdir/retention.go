@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/internal/retention"
@@ -96,18 +98,14 @@ func (l *Log) propose(ctx context.Context, age time.Duration, bytes int64, limit
 // keepNewest returns the offset from which size-based retention must not delete records yet, whatever the store proposes.
 // A log on disk keeps what Retention.Keeps says, and one in memory its newest batch.
 //
-// Segments that were written under a higher limit can be much longer than the rule allows now. Such a segment also stays
-// in memory. It is deleted only if the operator has lowered the limit on a full disk, to free space.
+// A segment that was written under a higher limit can be much longer than the rule allows now. Then only its oldest
+// records are deleted, and the file stays until newer records fill the limit.
 func (l *Log) keepNewest(ctx context.Context, r Retention) record.Offset {
 	const none = math.MaxInt64
-	full := l.dir.Healthy() != nil
 	inMemory := l.dir.pinned()
-	if r.Bytes < 0 || full && inMemory {
+	if r.Bytes < 0 || inMemory && l.dir.Healthy() != nil {
 		return none
 	}
-	l.mu.Lock()
-	mustFree := full && l.use.loweredAt == l.confirmed
-	l.mu.Unlock()
 	longest, _ := r.Segment(none, 0)
 	segments := l.Segments()
 	var left int64
@@ -119,22 +117,36 @@ func (l *Log) keepNewest(ctx context.Context, r Retention) record.Offset {
 		if !r.Keeps(left) {
 			continue
 		}
-		predatesRule := (mustFree || inMemory) && s.Bytes > longest && l.hasSeveralBatches(ctx, s)
-		if inMemory && (left == 0 || predatesRule) || !inMemory && !predatesRule {
-			return s.Base
+		if !inMemory || left == 0 || s.Bytes > longest && l.hasSeveralBatches(ctx, s) {
+			return l.surplusEnd(ctx, s, left, r)
 		}
 	}
 	return none
 }
 
-// noteRetentionLocked notes whether the next rule lowers the size limit on a full disk.
-func (l *Log) noteRetentionLocked(next *Retention, full bool) {
-	if !full || next == nil || next.Bytes < 0 {
-		return
+// surplusEnd returns the end of the oldest batches of a segment that a log above its maximum size does not need to keep
+// r.Bytes. later is the size of the later segments. It returns the segment's base if there are none, or after an error.
+func (l *Log) surplusEnd(ctx context.Context, s SegmentInfo, later int64, r Retention) record.Offset {
+	if s.Bytes+later <= r.BytesMax() {
+		return s.Base
 	}
-	if old := l.set.Retention; old == nil || old.Bytes < 0 || next.Bytes < old.Bytes {
-		l.use.loweredAt = l.confirmed
+	from := max(s.Base, l.LogStart())
+	first, err := l.Extent(ctx, from, s.Next, 1)
+	if err != nil {
+		return s.Base
 	}
+	first.Release()
+	readable := s.Bytes - first.position + later
+	surplus := readable - max(r.Bytes, 1)
+	if readable <= r.BytesMax() || first.Size > surplus {
+		return s.Base
+	}
+	oldest, err := l.Extent(ctx, from, s.Next, surplus)
+	if err != nil {
+		return s.Base
+	}
+	defer oldest.Release()
+	return oldest.Next
 }
 
 func (l *Log) hasSeveralBatches(ctx context.Context, s SegmentInfo) bool {
@@ -198,7 +210,60 @@ func (l *Log) Trim(ctx context.Context, to record.Offset) (record.Offset, error)
 	if err != nil {
 		return 0, fmt.Errorf("trim %s: %w", l.part, err)
 	}
-	return l.applyTrim(done)
+	start, err := l.applyTrim(done)
+	if err != nil {
+		return 0, err
+	}
+	if err := l.shrinkOversized(ctx, start); err != nil {
+		l.dir.log.Warn("trimmed records keep their disk space until their whole segment is deleted", "partition", l.part.Address(), "err", err)
+	}
+	return start, nil
+}
+
+// shrinkOversized rewrites the first segment without the batches below start, if the disk is full and the log is above
+// its size limit. The copy must fit into the store's reserve. While the disk has room, the copy is not worth its cost.
+func (l *Log) shrinkOversized(ctx context.Context, start record.Offset) error {
+	l.mu.Lock()
+	isOversized := l.set.Retention != nil && l.bytesLocked() > l.set.Retention.BytesMax()
+	l.mu.Unlock()
+	if !isOversized || l.dir.Healthy() == nil || !l.Compacts() {
+		return nil
+	}
+	segments := l.Segments()
+	if len(segments) < 2 || segments[0].Base >= start {
+		return nil
+	}
+	first := segments[0]
+	return l.Replace(ctx, first.Base, first.Next, func(w io.Writer) error {
+		kept, err := l.Extent(ctx, start, first.Next, first.Bytes)
+		if err != nil {
+			return err
+		}
+		defer kept.Release()
+		if kept.position+kept.Size != first.Bytes { // the segment is damaged, or was replaced meanwhile
+			return ErrMoved
+		}
+		return copyBatches(w, kept)
+	})
+}
+
+// copyBatches writes the batches of an extent, each with one call.
+func copyBatches(w io.Writer, e *Extent) error {
+	var batch []byte
+	for at := e.position; at < e.position+e.Size; at += int64(len(batch)) {
+		h, err := e.header(at)
+		if err != nil {
+			return err
+		}
+		batch = slices.Grow(batch[:0], int(h.Size()))[:h.Size()]
+		if _, err := e.file.ReadAt(batch, at); err != nil {
+			return err
+		}
+		if _, err := w.Write(batch); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // sealBelow rolls the active segment if all its records will be trimmed, because only sealed segments can be deleted.

@@ -106,8 +106,8 @@ func TestRetentionOfDeletedLogDoesNothing(t *testing.T) {
 	}
 }
 
-// The first segment was written before the limit was set, and exceeds it. The segment must be deleted only when the
-// newer records alone reach the limit.
+// The first segment was written before the limit was set, and exceeds it. Its oldest records are deleted at once, and
+// its file only when the newer records alone reach the limit.
 func TestLoweredRetentionKeepsTheNewestRecords(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1<<30)
@@ -126,7 +126,7 @@ func TestLoweredRetentionKeepsTheNewestRecords(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if left := l.End() - start; left < 180 || start == 0 && left > 520 {
+		if left := l.End() - start; left < 180 || left > 250 {
 			t.Fatalf("records [%d, %d) are left", start, l.End())
 		}
 		mustAdd(t, l, strings.Repeat("x", 1000))

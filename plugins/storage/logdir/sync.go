@@ -172,9 +172,7 @@ func writeback(f vfs.File, s byteRange) {
 // acknowledgement with "disk" includes all earlier records.
 func (l *Log) Alter(s Settings) error {
 	s = s.Bounded()
-	full := l.dir.Healthy() != nil
 	l.mu.Lock()
-	l.noteRetentionLocked(s.Retention, full)
 	was := l.set.Sync.Mode
 	l.set = s
 	l.mu.Unlock()

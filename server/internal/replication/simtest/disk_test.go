@@ -347,7 +347,7 @@ func TestFetchFromEarliestLeavesOutRemovedMessages(t *testing.T) {
 	})
 }
 
-func TestFullDiskFreesALongSegmentOnlyForALowerLimit(t *testing.T) {
+func TestLoweredSizeLimitKeepsTheNewestRecordsOnAFullDisk(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, testcluster.Options{Alone: true})
 		b := c.Brokers[0]
@@ -359,12 +359,12 @@ func TestFullDiskFreesALongSegmentOnlyForALowerLimit(t *testing.T) {
 		wantSuccess(t, b, "TOPIC ALTER t retention.bytes=200000")
 		fillCompletely(b)
 		<-time.After(20 * time.Second)
-		if got := len(readKept(t, b, "t")); got != 4 {
+		if got := len(readKept(t, b, "t")); got != 2 {
 			t.Errorf("%d records stay on the full disk", got)
 		}
 		wantSuccess(t, b, "TOPIC ALTER t retention.bytes=100000")
 		<-time.After(20 * time.Second)
-		if got := len(readKept(t, b, "t")); got != 0 {
+		if got := len(readKept(t, b, "t")); got != 1 {
 			t.Errorf("%d records stay with the lower limit", got)
 		}
 	})
