@@ -41,7 +41,12 @@ type GroupSeek struct {
 	// DryRun returns the moves without making them.
 	DryRun bool
 	// Force moves the positions although the group has members. The members continue at the new positions at once.
+	// It also accepts that a work queue or an interest stream deletes the skipped records.
 	Force bool
+	// Repeat delivers the finished records after the new positions again, also where the seek does not move back.
+	Repeat bool
+	// Expect is the Preview of a dry run. The seek then fails if the group or a topic was created again.
+	Expect string
 }
 
 // GroupMoves is the result of SeekGroup, in the protocol's JSON.
@@ -167,6 +172,12 @@ func (c *Client) SeekGroup(ctx context.Context, name string, seek GroupSeek) (*G
 	if seek.Force {
 		fields = append(fields, "force=true")
 	}
+	if seek.Repeat {
+		fields = append(fields, "repeat=true")
+	}
+	if seek.Expect != "" {
+		fields = append(fields, "expect="+seek.Expect)
+	}
 	for _, field := range fields {
 		if err := checkField("group name or address", field); err != nil {
 			return nil, err
@@ -188,10 +199,23 @@ type RedrivenGroup = answer.Redriven
 // receives them. Each dead letter counts once. With dryRun the records are only counted. After ErrOutcomeUnknown the request
 // is not repeated, because the second answer would not count the records.
 func (c *Client) RedriveGroup(ctx context.Context, name string, dryRun bool) (*RedrivenGroup, error) {
+	return c.redrive(ctx, name, "", dryRun)
+}
+
+// RedrivePreviewed works like RedriveGroup, but only for the dead letters that a dry run has counted. preview is the
+// Preview of its result. Later dead letters wait for the next redrive.
+func (c *Client) RedrivePreviewed(ctx context.Context, name, preview string) (*RedrivenGroup, error) {
+	if err := checkField("preview", preview); err != nil {
+		return nil, err
+	}
+	return c.redrive(ctx, name, " expect="+preview, false)
+}
+
+func (c *Client) redrive(ctx context.Context, name, options string, dryRun bool) (*RedrivenGroup, error) {
 	if err := checkField("group name", name); err != nil {
 		return nil, err
 	}
-	text := "GROUP REDRIVE " + name
+	text := "GROUP REDRIVE " + name + options
 	if dryRun {
 		text += " dry_run=true"
 	}

@@ -2,6 +2,7 @@ package command
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -29,8 +30,7 @@ func (c subcommand) parseGroup() (request.Admin, *errcode.Error) {
 	case "SEEK":
 		return parseSeek(c.args)
 	case "REDRIVE":
-		name, dryRun, err := c.nameAndOption("dry_run=true")
-		return request.Redrive{Name: name, DryRun: dryRun}, err
+		return c.parseRedrive()
 	case "DELETE":
 		if len(c.args) == 2 && strings.HasPrefix(c.args[1], "topic=") {
 			return request.DeletePositions{Name: c.args[0], Topic: c.args[1][len("topic="):]}, nil
@@ -64,6 +64,18 @@ func (c subcommand) nameAndOption(option string) (name string, isSet bool, _ *er
 	return "", false, c.miscounted(usage)
 }
 
+func (c subcommand) parseRedrive() (r request.Redrive, err *errcode.Error) {
+	for i, arg := range c.args {
+		if preview, ok := strings.CutPrefix(arg, "expect="); ok && i > 0 && preview != "" {
+			r.Expect = preview
+			c.args = slices.Delete(c.args, i, i+1)
+			break
+		}
+	}
+	r.Name, r.DryRun, err = c.nameAndOption("dry_run=true")
+	return r, err
+}
+
 func parseSeek(args []string) (r request.Seek, _ *errcode.Error) {
 	const usage = "use GROUP SEEK <name> <topic>[/p]@<position>… [dry_run=true] [force=true], or from=<group> in place of addresses"
 	for i, arg := range args {
@@ -74,6 +86,10 @@ func parseSeek(args []string) (r request.Seek, _ *errcode.Error) {
 			r.DryRun = true
 		case arg == "force=true":
 			r.Force = true
+		case arg == "repeat=true", arg == "repeat=false":
+			r.Repeat = request.Repeat(arg[len("repeat="):])
+		case strings.HasPrefix(arg, "expect=") && arg != "expect=":
+			r.Expect = arg[len("expect="):]
 		case strings.HasPrefix(arg, "from="):
 			r.From = group.FromTyped(arg[len("from="):])
 		default:

@@ -50,6 +50,7 @@ type (
 		Returns[answer.Redriven]
 		Name   string
 		DryRun bool
+		Expect string // the Preview of a dry run, to which the redrive is limited; empty: all dead letters
 	}
 	// DeleteGroup deletes a group.
 	DeleteGroup struct {
@@ -75,7 +76,28 @@ type Seek struct {
 	To     []address.Address // each with a position, and a partition or all of the topic
 	From   string            // a group whose positions are taken; empty: none
 	DryRun bool              // change nothing
-	Force  bool              // although the group has members
+	Force  bool              // although the group has members, or a queue deletes the skipped records
+	Repeat Repeat
+	Expect string // the Preview of a dry run, whose group and topics must still exist; empty: any
+}
+
+// Repeat says whether a seek delivers the finished records after the new position again. It is the value of repeat=.
+type Repeat string
+
+// The values of Repeat.
+const (
+	RepeatBackward Repeat = ""      // only in the partitions in which the seek moves back
+	RepeatAlways   Repeat = "true"  // in all partitions
+	RepeatNever    Repeat = "false" // in no partition; a position that would move back stays
+)
+
+// ParseRepeat parses the value of repeat=.
+func ParseRepeat(text string) (Repeat, *errcode.Error) {
+	r := Repeat(text)
+	if r != RepeatBackward && r != RepeatAlways && r != RepeatNever {
+		return "", errcode.New(errcode.BadArgs, fmt.Sprintf("repeat cannot be %q", errcode.Clip(text)), "use true or false")
+	}
+	return r, nil
 }
 
 // GroupName returns the group that the first argument of GROUP or COMMITTED stands for.

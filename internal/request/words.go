@@ -37,7 +37,8 @@ func Words(r Admin) []string {
 	case Seek:
 		return r.words()
 	case Redrive:
-		return appendIf([]string{"GROUP", "REDRIVE", r.Name}, r.DryRun, "dry_run=true")
+		words := appendIf([]string{"GROUP", "REDRIVE", r.Name}, r.DryRun, "dry_run=true")
+		return appendIf(words, r.Expect != "", "expect="+r.Expect)
 	case DeleteGroup:
 		return appendIf([]string{"GROUP", "DELETE", r.Name}, r.Force, "force=true")
 	case DeletePositions:
@@ -84,6 +85,8 @@ func (r *Seek) words() []string {
 		words = append(words, to.String())
 	}
 	words = appendIf(words, r.From != "", "from="+r.From)
+	words = appendIf(words, r.Repeat != RepeatBackward, "repeat="+string(r.Repeat))
+	words = appendIf(words, r.Expect != "", "expect="+r.Expect)
 	words = appendIf(words, r.DryRun, "dry_run=true")
 	return appendIf(words, r.Force, "force=true")
 }

@@ -119,6 +119,8 @@ type Moves struct {
 	Group  string `json:"group"`
 	DryRun bool   `json:"dry_run"`
 	Moves  []Move `json:"moves"`
+	// Preview is set by a dry run. A seek that passes it as expect fails if the group or a topic was created again.
+	Preview string `json:"preview,omitempty"`
 }
 
 // Move is the change of one position.
@@ -127,6 +129,11 @@ type Move struct {
 	Partition partition.ID  `json:"partition"`
 	From      record.Offset `json:"from"` // -1 if the group had no position
 	To        record.Offset `json:"to"`
+
+	Skips   int64 `json:"skips,omitempty"`   // unfinished records that the group will not receive
+	Repeats int64 `json:"repeats,omitempty"` // records that the group had finished or passed, and will receive
+	Deletes int64 `json:"deletes,omitempty"` // skipped records that a queue deletes, unless another consumer needs them
+	AtMost  bool  `json:"at_most,omitempty"` // the counts are upper bounds, for example in a compacted topic
 }
 
 // Positions are the committed positions of a group.
@@ -148,6 +155,8 @@ type Redriven struct {
 	DryRun  bool   `json:"dry_run"`
 	Records int    `json:"records"` // records that the group receives again
 	Deleted int    `json:"deleted"` // dead letters that cannot be delivered, because the topic of their record was deleted
+	// Preview is set by a dry run. A redrive that passes it as expect applies only to the dead letters that were counted.
+	Preview string `json:"preview,omitempty"`
 }
 
 // Restored lists the groups that continue at the positions of their checkpoints.

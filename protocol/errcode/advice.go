@@ -99,7 +99,7 @@ var advice = map[Code]Advice{
 			"Then run trunkline log verify to find all corruption in a partition's directory. To copy the valid records, run trunkline log repair."},
 	StorageFull: {"The data disk is full, except for the storage plugin's reserve. For a topic in memory, storage.memory is used up.",
 		"Free or add space, or delete records: trunkline topic trim TOPIC/PARTITION@latest deletes all records of a partition, " +
-			"and trunkline topic alter TOPIC --set retention.bytes=SIZE deletes the oldest records, in whole segments. " +
+			"and trunkline topic alter TOPIC --set retention.bytes=SIZE deletes the oldest records, and keeps the newest. " +
 			"Both commands also delete the records on other replicas and in tiered storage. Publishing continues within seconds, without a restart."},
 	StorageUnavailable: {"A partition or object storage is unavailable. The partition may be quarantined because of corruption, " +
 		"its directory may be missing, its storage plugin may be restarting, or its broker may be down. A replicated partition may have no leader, " +
@@ -155,8 +155,10 @@ var advice = map[Code]Advice{
 	UnknownBridge: {"The server's configuration has no bridge of this name.",
 		"trunkline bridge ls lists the bridges. Add the bridge to the configuration option bridges, and send SIGHUP to the server."},
 	ExpectationFailed: {"The record has a header such as Nats-Expected-Last-Sequence, " +
-		"and another record was published since the client read the log. Or the header names another stream.",
-		"Read the new records, reconsider your write, and publish with the sequence number or id of the last record."},
+		"and another record was published since the client read the log. Or the header names another stream. " +
+		"Or a group or topic has changed since the preview that a request expects.",
+		"Read the new records, reconsider your write, and publish with the sequence number or id of the last record. " +
+			"After a preview, check a new one."},
 	StreamFull: {"The stream has reached its maximum number of schedules. Or the stream's discard policy is set to new, " +
 		"as in key-value stores and JetStream object stores, and the message would exceed max_msgs, max_bytes or max_msgs_per_subject.",
 		"Acknowledge, delete or purge messages, cancel schedules, or raise the limit. Then publish again."},

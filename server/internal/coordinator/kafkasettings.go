@@ -69,7 +69,7 @@ func (c *Coordinator) checkNoLettersWait(ctx context.Context, name, before, afte
 	if before == "" || after == "" || before == after {
 		return nil
 	}
-	left, err := c.Redrive(ctx, name, true, func(_, _ string) bool { return true })
+	left, err := c.Redrive(ctx, request.Redrive{Name: name, DryRun: true}, func(_, _ string) bool { return true })
 	if err != nil || left.Records+left.Deleted == 0 {
 		return err
 	}

@@ -22,7 +22,7 @@ func TestNextTermDeliversExactlyTheUnfinishedRecords(t *testing.T) {
 		"entries":                           {nil, nil, offsets{1, 2, 4}, "1 3-4"},
 		"snapshot":                          {nil, takeSnapshot, offsets{1, 2, 4}, "1 3-4"},
 		"retry after a full disk":           {fillDisk, retry, offsets{1, 2, 4}, "1 3-4"},
-		"seek":                              {nil, seekTo(2), offsets{2, 3, 4}, "2"},
+		"seek":                              {nil, seekTo(2), offsets{2, 4}, "2 3-4"},
 		"log has lost an unfinished record": {nil, shortenTo(4), offsets{1, 2}, "1 3-4"},
 		"log has lost a finished record":    {nil, shortenTo(3), offsets{1, 2}, "1"},
 		"log has lost all records":          {nil, shortenTo(0), nil, "0"},

@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -19,7 +22,9 @@ import (
 // Redrive has a group receive the records again that it has given up and stored as dead letters. Each dead letter
 // counts once. The change is stored when Redrive returns. The letters of an earlier topic wait unless mayRead allows
 // the topic with the letters, for the group's owner.
-func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool, mayRead func(owner, topic string) bool) (answer.Redriven, *errcode.Error) {
+func (c *Coordinator) Redrive(ctx context.Context, r request.Redrive, mayRead func(owner, topic string) bool) (answer.Redriven, *errcode.Error) {
+	name := r.Name
+	dryRun := r.DryRun
 	result := answer.Redriven{Group: name, DryRun: dryRun}
 	g, fault := c.groups.find(ctx, name)
 	if fault != nil {
@@ -66,6 +71,12 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool, may
 	stored := make(chan *errcode.Error, 1)
 	run := redrive{sender: g.sender, scan: &scan, result: &result, taken: make(map[group.Position]bool)}
 	run.mayInherit = mayRead(owner, topic)
+	if fault := run.limitTo(r.Expect); fault != nil {
+		return result, fault
+	}
+	if dryRun {
+		result.Preview = run.preview(len(scan.Letters) - run.later)
+	}
 	run.apply(func(err *errcode.Error) { stored <- err })
 	if fault := <-stored; fault != nil || dryRun {
 		return result, fault
@@ -88,6 +99,30 @@ type redrive struct {
 	taken  map[group.Position]bool // offsets that earlier letters of the scan have got
 
 	mayInherit bool // see deadletter.Letter.IsInherited
+	later      int  // letters at the end of the scan that were stored after the preview
+}
+
+// preview returns a text that identifies the group and the first n letters of the scan.
+func (r *redrive) preview(n int) string {
+	places := make([]group.Copy, n)
+	for i := range places {
+		places[i] = r.scan.Letters[i].At
+	}
+	return strconv.Itoa(n) + "-" + previewDigest(r.sender.group.meta.ID, places)
+}
+
+// limitTo restricts the redrive to the letters of a preview, or fails if they have changed. An empty preview allows all.
+func (r *redrive) limitTo(preview string) *errcode.Error {
+	if preview == "" {
+		return nil
+	}
+	count, _, _ := strings.Cut(preview, "-")
+	n, err := strconv.Atoi(count)
+	if err != nil || n > len(r.scan.Letters) || r.preview(n) != preview {
+		return errcode.New(errcode.ExpectationFailed, "the group or its dead letters have changed since the preview", "nothing was redriven; check a new preview")
+	}
+	r.later = len(r.scan.Letters) - n
+	return nil
 }
 
 // fate is what a redrive does with a letter.
@@ -165,6 +200,10 @@ func (r *redrive) planLocked() []fate {
 			continue
 		}
 		seen[l.Record] = true
+		if i >= len(fates)-r.later {
+			fates[i] = leftWaiting
+			continue
+		}
 		p := r.targetLocked(&l)
 		if p != nil {
 			fates[i] = r.fateLocked(p, &l)

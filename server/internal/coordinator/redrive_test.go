@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -83,7 +84,7 @@ func (f *fixture) createWithLetters(letters ...storedLetter) {
 
 // redrive returns the number of redriven records.
 func (f *fixture) redrive(dryRun, mayRead bool) int64 {
-	result, fault := f.c.Redrive(f.Context(), groupName, dryRun, func(_, topic string) bool { return mayRead && topic == "failed" })
+	result, fault := f.c.Redrive(f.Context(), request.Redrive{Name: groupName, DryRun: dryRun}, func(_, topic string) bool { return mayRead && topic == "failed" })
 	f.must(fault)
 	f.settle()
 	return int64(result.Records)
@@ -135,7 +136,7 @@ func TestRedriveReportsThatItWasNotStored(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.createWithLetters(storedLetter{})
 		f.apply(fillDisk)
-		_, fault := f.c.Redrive(f.Context(), groupName, false, func(_, _ string) bool { return true })
+		_, fault := f.c.Redrive(f.Context(), request.Redrive{Name: groupName}, func(_, _ string) bool { return true })
 		f.expect("response", codeOf(fault), errcode.StorageUnknown)
 	})
 }
@@ -147,5 +148,21 @@ func TestRedrivenLetterWaitsAgainWhenItsSourceIsRecreated(t *testing.T) {
 		f.apply(recreateTopic)
 		f.subscribe()
 		f.expect("waiting letters", f.stored().Redriven[0].Waiting, group.Ranges{{To: 1}})
+	})
+}
+
+func TestRedriveAppliesOnlyToThePreviewedLetters(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.createWithLetters(storedLetter{offset: 0}, storedLetter{offset: 2}, storedLetter{offset: 4})
+		first := deadletter.Letter{At: group.Copy{Partition: group.Partition{Topic: "failed"}, TopicID: "letters"}}
+		earlier := redrive{sender: f.group().sender, scan: &deadletter.Scan{Letters: []deadletter.Letter{first}}}
+		r := request.Redrive{Name: groupName, Expect: earlier.preview(1)}
+		mayRead := func(_, _ string) bool { return true }
+		result, fault := f.c.Redrive(f.Context(), r, mayRead)
+		f.must(fault)
+		f.expect("records", result.Records, 1)
+		_, fault = f.c.Redrive(f.Context(), r, mayRead)
+		f.expect("response to the same preview", codeOf(fault), errcode.ExpectationFailed)
+		f.expect("records of the next redrive", f.redrive(false, true), 2)
 	})
 }

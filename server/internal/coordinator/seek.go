@@ -17,7 +17,7 @@ import (
 )
 
 // Seek moves positions of a group and returns the old and new ones. It is stored when Seek returns. Relative
-// positions refer to nowMS.
+// positions refer to nowMS. A move forward keeps the records after the new position finished, unless r.Repeat says otherwise.
 func (c *Coordinator) Seek(ctx context.Context, r request.Seek, nowMS int64) (answer.Moves, *errcode.Error) {
 	return c.seek(ctx, r, nowMS, seekMoves)
 }
@@ -33,6 +33,9 @@ const (
 
 func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, kind seekKind) (answer.Moves, *errcode.Error) {
 	isNew := kind == seekCreates
+	if kind != seekMoves {
+		r.Repeat = request.RepeatAlways
+	}
 	name := r.Name
 	moves := answer.Moves{Group: name, DryRun: r.DryRun, Moves: []answer.Move{}}
 	g, fault := c.groups.find(ctx, name)
@@ -46,46 +49,40 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, kin
 		}
 		defer done()
 	}
-	ids := make(map[string]string)
-	to, fault := c.resolve(ctx, r, nowMS, ids)
+	wanted, fault := c.seekTargets(ctx, g, r, nowMS)
 	if fault != nil {
 		return moves, fault
 	}
-	to, fault = g.checkSeek(to, r.From != "")
-	for i := 0; i < len(to) && fault == nil; i++ {
-		fault = c.env.checkLocalReader(to[i].Topic)
+	preview := seekPreview(g.meta.ID, wanted)
+	if r.Expect != "" && r.Expect != preview {
+		return moves, errcode.New(errcode.ExpectationFailed, "the preview was about another group or topic, which may have had the same name",
+			"nothing was changed; check a new preview")
 	}
+	plans, fault := g.planSeek(ctx, wanted, r.Repeat, kind)
 	if fault != nil {
+		return moves, fault
+	}
+	for i := range plans {
+		moves.Moves = append(moves.Moves, plans[i].Move)
+	}
+	if r.DryRun {
+		moves.Preview = preview
+		return moves, nil
+	}
+	if fault := checkDeletion(plans); fault != nil && !r.Force {
 		return moves, fault
 	}
 	g.mu.Lock()
-	for _, p := range to {
-		g.progress.followTruncationLocked(p.Partition)
-		from, ok := g.state.Next(p.Partition)
-		if !ok {
-			from = -1
-		}
-		moves.Moves = append(moves.Moves, answer.Move{Topic: p.Topic, Partition: p.ID, From: from, To: p.Next})
-	}
-	if r.DryRun {
-		g.mu.Unlock()
-		return moves, nil
-	}
 	if g.kinds.statusLocked().total > 0 && !r.Force {
 		fault = g.errActive()
 	} else if !isNew {
-		fault = g.unlockToStoreAheadLocked(to, ids)
+		fault = g.unlockToStoreAheadLocked(plans)
 	}
 	if fault != nil {
 		g.mu.Unlock()
 		return moves, fault
 	}
-	effects, _ := g.state.Step(time.Now(), group.Seek{Positions: to, TopicIDs: ids, Force: true}) // cannot fail
-	for _, p := range to {
-		g.positions.forgetEarlierTermLocked(p.Partition)
-	}
-	g.kinds.endLocked(ending{cause: positionsMoved})
-	g.delivery.seekLocked(to)
+	effects := g.applySeekLocked(plans)
 	if kind == seekRestarts && g.sender != nil {
 		g.sender.replies.delivered = 0
 		g.sender.counts.deliveredAt = time.Time{}
@@ -107,17 +104,71 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, kin
 	if fault != nil {
 		return moves, fault
 	}
-	c.env.log.Info("offsets of a consumer group were reset", "group", name, "partitions", len(to))
+	c.env.log.Info("offsets of a consumer group were reset", "group", name, "partitions", len(plans))
 	return moves, nil
+}
+
+// seekTargets returns the positions that a request names, if the group may have them.
+func (c *Coordinator) seekTargets(ctx context.Context, g *Group, r request.Seek, nowMS int64) ([]group.StoredPosition, *errcode.Error) {
+	ids := make(map[string]string)
+	to, fault := c.resolve(ctx, r, nowMS, ids)
+	if fault != nil {
+		return nil, fault
+	}
+	to, fault = g.checkSeek(to, r.From != "")
+	if fault != nil {
+		return nil, fault
+	}
+	all := make([]group.StoredPosition, len(to))
+	for i, p := range to {
+		if fault := c.env.checkLocalReader(p.Topic); fault != nil {
+			return nil, fault
+		}
+		all[i] = group.StoredPosition{Position: p, TopicID: ids[p.Topic]}
+	}
+	return all, nil
+}
+
+// applySeekLocked moves the positions, and returns the effects that the caller must run.
+func (g *Group) applySeekLocked(plans []seekPlan) []group.Effect {
+	seek := group.Seek{TopicIDs: make(map[string]string), Force: true}
+	left := make([]partitionProgress, len(plans))
+	for i := range plans {
+		plan := &plans[i]
+		before, _ := g.progressLocked(plan) // members may have finished more records since the plan was made
+		left[i] = before.after(plan)
+		seek.Positions = append(seek.Positions, group.Position{Partition: plan.partition(), Next: left[i].next()})
+		seek.TopicIDs[plan.Topic] = plan.topicID
+	}
+	effects, _ := g.state.Step(time.Now(), seek) // cannot fail
+	for _, p := range seek.Positions {
+		g.positions.forgetEarlierTermLocked(p.Partition)
+	}
+	g.kinds.endLocked(ending{cause: positionsMoved})
+	g.delivery.seekLocked(seek.Positions)
+	for i, at := range seek.Positions {
+		done := left[i].finished.From(at.Next)
+		if p := g.progress.recordsLocked(at.Partition); p != nil && len(done)+len(left[i].copies) > 0 {
+			g.sender.renewLocked(p, at.Next, done)
+			p.records.SetCopies(left[i].copies)
+		}
+	}
+	return effects
 }
 
 // unlockToStoreAheadLocked stores the positions of a seek before they take effect, because deliveries cannot be taken back. It
 // unlocks the group meanwhile. So other entries may follow, and the caller stores the positions again.
-func (g *Group) unlockToStoreAheadLocked(to []group.Position, topicIDs map[string]string) *errcode.Error {
+func (g *Group) unlockToStoreAheadLocked(plans []seekPlan) *errcode.Error {
 	var e entry.Entry
-	for _, p := range to {
-		one := g.delivered.entryLocked(group.StoredPosition{Position: p, TopicID: topicIDs[p.Topic], Order: g.state.Order()})
+	for i := range plans {
+		plan := &plans[i]
+		before, _ := g.progressLocked(plan)
+		left := before.after(plan)
+		p := group.Position{Partition: plan.partition(), Next: left.next()}
+		one := g.delivered.entryLocked(group.StoredPosition{Position: p, TopicID: plan.topicID, Order: g.state.Order()})
 		one.Reset = true
+		one.Done = entry.AppendRanges(nil, left.finished.From(p.Next), p.Next)
+		one.Copies = entry.CopiesOf(left.copies)
 		if shared := g.progress.recordsLocked(p.Partition); shared != nil {
 			one.Moves = shared.moves + 1
 		}

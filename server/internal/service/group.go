@@ -216,7 +216,7 @@ func (a groupAdmin) redrive(ctx context.Context, r request.Redrive) (answer.Redr
 	if err := a.authorizeReading(r.Name); err != nil {
 		return answer.Redriven{}, err
 	}
-	return a.coordinatorOf(r.Name).Redrive(ctx, r.Name, r.DryRun, a.mayReadLetters)
+	return a.coordinatorOf(r.Name).Redrive(ctx, r, a.mayReadLetters)
 }
 
 // mayReadLetters reports whether both the client and the owner of a group may read a topic.
@@ -238,7 +238,7 @@ func (a groupAdmin) checkWaitingLetters(ctx context.Context, name, topic string)
 	if topic == info.Settings[deadLetterKey] {
 		return nil
 	}
-	left, err := at.Redrive(ctx, name, true, a.mayReadLetters)
+	left, err := at.Redrive(ctx, request.Redrive{Name: name, DryRun: true}, a.mayReadLetters)
 	if err != nil && err.Code.Retriable() { // dead letters may be waiting
 		return errcode.Wrap(err.Code, err, "the waiting dead letters cannot be counted: "+err.What,
 			"try again, or leave them there by first setting dead_letter= and max_deliver=-1")

@@ -232,16 +232,27 @@ func (cs *commands) printMembers(all []trunkline.GroupMember) error {
 
 func (cs *commands) redriveCommand() *cobra.Command {
 	var dryRun bool
+	var preview string
 	cmd := &cobra.Command{
-		Use: "redrive NAME [--dry-run]", Short: "Redeliver the dead letters of a group", Args: shell.ArgCount(1, 1), ValidArgsFunction: cs.shell.CompleteGroups,
-		SuggestFor: []string{"retry"}, Example: "  trunkline group redrive mails:senders --dry-run",
+		Use: "redrive NAME [--dry-run | --expect PREVIEW]", Short: "Redeliver the dead letters of a group", Args: shell.ArgCount(1, 1),
+		ValidArgsFunction: cs.shell.CompleteGroups, SuggestFor: []string{"retry"}, Example: "  trunkline group redrive mails:senders --dry-run",
 	}
+	cmd.Flags().StringVar(&preview, "expect", "", "redrive only the dead letters of the `PREVIEW` that --dry-run has printed")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the effect without changing anything")
 	cmd.DisableFlagsInUseLine = true
 	cmd.Long = "Redeliver the records that the group has stored in its dead-letter topic. Only this group receives them, and each dead\n" +
 		"letter is redriven only once."
 	cmd.RunE = cs.withGroup(func(ctx context.Context, c *trunkline.Client, args []string) error {
-		done, err := c.RedriveGroup(ctx, args[0], dryRun)
+		var done *trunkline.RedrivenGroup
+		var err error
+		switch hasPreview := cmd.Flags().Changed("expect"); {
+		case hasPreview && dryRun:
+			return shell.Usage("--expect applies a preview, and --dry-run makes one; leave one of them out")
+		case hasPreview:
+			done, err = c.RedrivePreviewed(ctx, args[0], preview)
+		default:
+			done, err = c.RedriveGroup(ctx, args[0], dryRun)
+		}
 		if err != nil {
 			return err
 		}
@@ -253,6 +264,9 @@ func (cs *commands) redriveCommand() *cobra.Command {
 			text = "%s would receive %s again\n"
 		}
 		fmt.Fprintf(cs.shell.Out, text, done.Group, words.Records(int64(done.Records)))
+		if done.Records > 0 && done.Preview != "" {
+			cs.shell.Note("to redrive only these: trunkline group redrive %s --expect %s%s", done.Group, done.Preview, cs.shell.Server.Text())
+		}
 		if done.Deleted > 0 {
 			cs.shell.Note("trunkline: records whose topic was deleted: %d; their dead letters wait until it exists again, and both you and the "+
 				"group's owner may consume the dead-letter topic", done.Deleted)

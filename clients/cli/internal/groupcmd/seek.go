@@ -11,18 +11,21 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
 func (cs *commands) seekCommand() *cobra.Command {
 	var to trunkline.GroupSeek
 	cmd := &cobra.Command{
-		Use:   "seek NAME TOPIC[/PARTITION]@POSITION… [--from GROUP] [--dry-run] [--force]",
+		Use:   "seek NAME TOPIC[/PARTITION]@POSITION… [--from GROUP] [--repeat] [--dry-run] [--force]",
 		Short: "Reset the committed offsets of a group", Args: shell.ArgCount(1, shell.AddressesMax+1),
 		Long: "Reset the committed offsets of a group, backwards or forwards, in one partition or in all partitions of a topic.\n" +
 			"POSITION is an offset, earliest, latest, -N for the last N records, a timestamp, or a duration such as 1h for an hour\n" +
 			"ago. A command that restores the old offsets is printed to standard error.\n\n" +
-			"The command fails if the group has members. With --force, the members continue from the new offsets immediately.",
+			"A seek that does not move back keeps the acknowledged records finished, unless you add --repeat.\n\n" +
+			"The command fails if the group has members, or if a work queue or an interest stream would delete the skipped records.\n" +
+			"--force accepts both, and the members continue from the new offsets immediately.",
 		Example: "  trunkline group seek billing orders@1h --dry-run\n" +
 			"  trunkline group seek billing orders/0@17 orders/1@12\n" +
 			"  trunkline group seek billing-2 --from billing",
@@ -30,7 +33,8 @@ func (cs *commands) seekCommand() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&to.From, "from", "", "copy the committed offsets of another `GROUP`")
 	cmd.Flags().BoolVar(&to.DryRun, "dry-run", false, "show the effect without changing anything")
-	cmd.Flags().BoolVar(&to.Force, "force", false, "reset the offsets even if the group has members")
+	cmd.Flags().BoolVar(&to.Force, "force", false, "reset the offsets even if the group has members, or if a queue deletes the skipped records")
+	cmd.Flags().BoolVar(&to.Repeat, "repeat", false, "deliver all records from the new offsets on, also the acknowledged ones")
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
 		switch {
 		case to.From == "" && len(args) == 1:
@@ -101,12 +105,30 @@ func (cs *commands) seekGroup(ctx context.Context, c *trunkline.Client, name str
 		return failure
 	}
 	err := cs.printMoves(&all)
-	if !seek.DryRun {
+	var deleted int64
+	for _, m := range all.Moves {
+		deleted += m.Deletes
+	}
+	if deleted > 0 {
+		cs.noteDeletion(deleted, seek)
+	} else if !seek.DryRun {
 		cs.noteUndo(ctx, c, &all, seek.Force)
-	} else if g, err := c.GroupInfo(ctx, name); err == nil { // the moves are there without it
-		cs.noteActive(g, seek.Force)
+	}
+	if seek.DryRun {
+		if g, err := c.GroupInfo(ctx, name); err == nil { // the moves are there without it
+			cs.noteActive(g, seek.Force)
+		}
 	}
 	return errors.Join(failure, err)
+}
+
+// noteDeletion reports the records that a queue deletes because a seek skips them.
+func (cs *commands) noteDeletion(records int64, seek trunkline.GroupSeek) {
+	text := "trunkline: the queue deletes the skipped records, unless another consumer needs them: %d"
+	if seek.DryRun && !seek.Force {
+		text += "; without --dry-run this would be refused: add --force to accept that loss"
+	}
+	cs.shell.Note(text, records)
 }
 
 func (cs *commands) printMoves(moves *trunkline.GroupMoves) error {
@@ -114,17 +136,21 @@ func (cs *commands) printMoves(moves *trunkline.GroupMoves) error {
 		return cs.shell.PrintJSON(moves)
 	}
 	w := cs.shell.Table()
-	to := "NEW OFFSET"
 	if moves.DryRun {
-		to = "WOULD BE"
+		w.Row("PARTITION", "COMMITTED", "WOULD BE", "EFFECT")
+	} else {
+		w.Row("PARTITION", "COMMITTED", "NEW OFFSET")
 	}
-	w.Row("PARTITION", "COMMITTED", to)
 	for _, m := range moves.Moves {
 		from := strconv.FormatInt(int64(m.From), 10)
 		if m.From < 0 {
 			from = "none"
 		}
-		w.Row(fmt.Sprintf("%s/%d", m.Topic, m.Partition), from, strconv.FormatInt(int64(m.To), 10))
+		cells := []string{fmt.Sprintf("%s/%d", m.Topic, m.Partition), from, strconv.FormatInt(int64(m.To), 10)}
+		if moves.DryRun {
+			cells = append(cells, words.Effect(m))
+		}
+		w.Row(cells...)
 	}
 	return w.Flush()
 }

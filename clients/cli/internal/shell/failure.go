@@ -131,7 +131,7 @@ func Fix(e *trunkline.ServerError) string {
 		}
 		return FixActive
 	}
-	hint := e.Hint()
+	hint := strings.Replace(e.Hint(), "accept that loss, add force=true", "accept that loss, add --force", 1)
 	if hasOwnAdvice(e) {
 		return hint
 	}

@@ -75,7 +75,7 @@ func deleteGroup(c *call) *errcode.Error {
 }
 
 func redrive(c *call) *errcode.Error {
-	return c.run(request.Redrive{Name: c.group(), DryRun: c.flag("dry_run")})
+	return c.run(request.Redrive{Name: c.group(), DryRun: c.flag("dry_run"), Expect: c.query.Get("expect")})
 }
 
 func listSchedules(c *call) *errcode.Error {
@@ -250,7 +250,11 @@ func seek(c *call) *errcode.Error {
 	if (body.From == "") == (len(body.To) == 0) {
 		return errcode.New(errcode.BadArgs, "a seek needs either to or from", "send JSON such as "+example)
 	}
-	r := request.Seek{Name: c.group(), DryRun: c.flag("dry_run"), Force: c.flag("force")}
+	repeat, err := request.ParseRepeat(c.query.Get("repeat"))
+	if err != nil {
+		return err
+	}
+	r := request.Seek{Name: c.group(), DryRun: c.flag("dry_run"), Force: c.flag("force"), Repeat: repeat, Expect: c.query.Get("expect")}
 	if body.From != "" {
 		r.From = request.GroupName(body.From, false)
 	}

@@ -52,8 +52,8 @@ var routes = []route{
 	{"PATCH", "/v1/groups/{group}", "", true, alterGroup},
 	{"DELETE", "/v1/groups/{group}", "force", false, deleteGroup},
 	{"GET", "/v1/groups/{group}/lag", "", false, groupLag},
-	{"POST", "/v1/groups/{group}/seek", "dry_run force", true, seek},
-	{"POST", "/v1/groups/{group}/redrive", "dry_run", false, redrive},
+	{"POST", "/v1/groups/{group}/seek", "dry_run force repeat expect", true, seek},
+	{"POST", "/v1/groups/{group}/redrive", "dry_run expect", false, redrive},
 
 	{"GET", "/v1/transactions", "all", false, listTransactions},
 	{"GET", "/v1/transactions/{id}", "serial", false, transactionInfo},

@@ -220,7 +220,12 @@ paths:
       summary: Reset the committed offsets of a group
       parameters:
         - {$ref: "#/components/parameters/dry_run"}
-        - {$ref: "#/components/parameters/force"}
+        - {name: force, in: query, schema: {type: boolean}, description: "Proceed even if the group has members, or a queue deletes the skipped records."}
+        - name: repeat
+          in: query
+          schema: {type: string, enum: ["true", "false"]}
+          description: Whether finished records are delivered again. By default, they are in the partitions that move back.
+        - {$ref: "#/components/parameters/expect"}
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Seek"}}}}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Moves"}}}}
@@ -233,6 +238,7 @@ paths:
       summary: Redeliver the dead letters of a group
       parameters:
         - {$ref: "#/components/parameters/dry_run"}
+        - {$ref: "#/components/parameters/expect"}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Redriven"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -594,6 +600,7 @@ components:
     broker: {name: broker, in: path, required: true, schema: {type: integer, minimum: 0}}
     partition: {name: partition, in: query, schema: {type: integer, minimum: 0}, description: The default is all partitions.}
     dry_run: {name: dry_run, in: query, schema: {type: boolean}, description: Show the result and change nothing.}
+    expect: {name: expect, in: query, schema: {type: string}, description: The preview of a dry run. The request applies only to what that has shown.}
     force: {name: force, in: query, schema: {type: boolean}, description: Proceed even if the group has members.}
   responses:
     Error:
@@ -958,6 +965,7 @@ components:
         group: {type: string}
         dry_run: {type: boolean}
         moves: {type: array, nullable: true, items: {$ref: "#/components/schemas/Move"}}
+        preview: {type: string, description: Set by a dry run. Pass it as expect.}
     TieredTopics:
       type: object
       required: [url, topics]
@@ -988,6 +996,7 @@ components:
         dry_run: {type: boolean}
         records: {type: integer}
         deleted: {type: integer}
+        preview: {type: string, description: Set by a dry run. Pass it as expect.}
     Cluster:
       type: object
       required: [cluster, controller, level, brokers, offline]
@@ -1247,6 +1256,10 @@ components:
         partition: {type: integer}
         from: {type: integer, format: int64}
         to: {type: integer, format: int64}
+        skips: {type: integer, format: int64, description: Unfinished records that the group will not receive.}
+        repeats: {type: integer, format: int64, description: Records that the group will receive again.}
+        deletes: {type: integer, format: int64, description: "Skipped records that a queue deletes, unless another consumer needs them."}
+        at_most: {type: boolean, description: The counts are upper bounds.}
     Problem:
       type: object
       required: [kind, broker, count, failed, what, fix]

@@ -1,0 +1,193 @@
+package coordinator
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/words"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/groupreader"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// seekPlan is what a seek does in one partition.
+type seekPlan struct {
+	answer.Move
+	topicID       string
+	keepsFinished bool                 // no finished record is delivered again
+	topic         *broker.Topic        // nil: the topic was deleted, or the effect is not counted
+	log           *commitlog.Partition // nil without topic
+}
+
+func (p *seekPlan) partition() group.Partition {
+	return group.Partition{Topic: p.Topic, ID: p.Partition}
+}
+
+// partitionProgress is what a group has finished in a partition.
+type partitionProgress struct {
+	finished group.Ranges                 // includes all offsets below the committed offset
+	copies   map[record.Offset]group.Copy // the redriven records that are not finished
+}
+
+// next returns the committed offset.
+func (p partitionProgress) next() record.Offset { return p.finished.Skip(0) }
+
+// after returns the progress that a seek leaves.
+func (p partitionProgress) after(plan *seekPlan) partitionProgress {
+	var left partitionProgress
+	if plan.keepsFinished {
+		left.finished = slices.Clone(p.finished)
+	}
+	left.finished = left.finished.Add(group.Range{To: plan.To})
+	left.copies = maps.Clone(p.copies)
+	maps.DeleteFunc(left.copies, func(off record.Offset, _ group.Copy) bool { return off < plan.To || group.IsSpare(off) })
+	return left
+}
+
+// progressLocked returns a copy of the progress in a partition, including the acknowledgements that are not stored yet.
+// It returns false if the group has no position there.
+func (g *Group) progressLocked(plan *seekPlan) (progress partitionProgress, ok bool) {
+	at := plan.partition()
+	g.progress.followTruncationLocked(at)
+	if !g.state.HasPosition(at, plan.topicID) {
+		return progress, false
+	}
+	if plan.log != nil {
+		g.resumeLocked(at, plan.log)
+	}
+	next, _ := g.state.Next(at)
+	p := g.progress.recordsLocked(at)
+	if p == nil || p.topicID != plan.topicID {
+		progress.finished = progress.finished.Add(group.Range{To: next})
+		return progress, true
+	}
+	progress.finished = slices.Clone(p.records.DoneAbove()).Add(group.Range{To: p.records.Position()})
+	progress.copies = maps.Clone(p.records.Copies())
+	if p.log == nil {
+		return progress, true
+	}
+	end, isCut := p.log.TruncatedSince(p.truncations)
+	if g.positions.restored[at] {
+		end, isCut = p.log.ReadBound(), true
+	}
+	if isCut { // new records get the offsets from end on
+		progress.finished = progress.finished.Without(group.Ranges{{From: end, To: math.MaxInt64}})
+	}
+	return progress, true
+}
+
+// planSeek returns the moves to new positions. It counts their effects, unless the seek is part of another operation.
+func (g *Group) planSeek(ctx context.Context, to []group.StoredPosition, repeat request.Repeat, kind seekKind) ([]seekPlan, *errcode.Error) {
+	plans := make([]seekPlan, len(to))
+	for i, p := range to {
+		plan := &plans[i]
+		plan.Move = answer.Move{Topic: p.Topic, Partition: p.ID, From: answer.Unknown, To: p.Next}
+		plan.topicID = p.TopicID
+		if t := g.env.topics.lookup(p.Topic); kind == seekMoves && hasPartition(t, p.TopicID, p.ID) {
+			log, fault := g.env.logs.open(t, p.ID)
+			if fault != nil {
+				return nil, fault
+			}
+			plan.topic = t
+			plan.log = log
+		}
+		var filter *groupreader.Filter
+		g.mu.Lock()
+		before, hasPosition := g.progressLocked(plan)
+		if g.delivered.statusLocked().isFiltered {
+			filter = new(g.sender.filter)
+		}
+		g.mu.Unlock()
+		if hasPosition {
+			plan.From = before.next()
+		}
+		isForward := plan.To >= plan.From
+		plan.keepsFinished = repeat == request.RepeatNever || repeat == request.RepeatBackward && isForward
+		if plan.keepsFinished {
+			plan.To = max(plan.To, plan.From)
+		}
+		if plan.log != nil {
+			plan.countEffect(ctx, before, filter)
+		}
+	}
+	return plans, nil
+}
+
+// countEffect counts the records that the move skips, repeats and deletes.
+func (p *seekPlan) countEffect(ctx context.Context, before partitionProgress, filter *groupreader.Filter) {
+	after := before.after(p)
+	p.AtMost = p.topic.Set.IsCompacted() && !p.topic.Set.IsExact()
+	p.Skips = p.countRecords(ctx, after.finished.Without(before.finished), filter)
+	p.Repeats = p.countRecords(ctx, before.finished.Without(after.finished), filter)
+	for off := range before.copies {
+		_, isKept := after.copies[off]
+		lacksOriginal := before.finished.Contains(off) || group.IsSpare(off) || off < p.log.Log().LogStart()
+		if lacksOriginal && !isKept {
+			p.Skips++
+		}
+	}
+	if p.topic.Meta.IsQueue() {
+		p.Deletes = p.Skips
+	}
+}
+
+// countRecords returns how many records the log has at some offsets. With a filter, it counts only the selected ones.
+func (p *seekPlan) countRecords(ctx context.Context, offsets group.Ranges, filter *groupreader.Filter) (total int64) {
+	for _, r := range offsets {
+		from := max(r.From, p.log.Log().LogStart())
+		to := min(r.To, p.log.ReadBound())
+		if from >= to {
+			continue
+		}
+		n := p.log.Removed().Live(from, to)
+		if filter != nil && n > 0 {
+			later, errLater := filter.Count(ctx, p.log, to) // first, so that a concurrent publish cannot lower the difference
+			all, errAll := filter.Count(ctx, p.log, from)
+			if errLater == nil && errAll == nil {
+				n = min(n, max(all-later, 0))
+			} else {
+				p.AtMost = true
+			}
+		}
+		total += n
+	}
+	return total
+}
+
+// checkDeletion refuses moves that delete records.
+func checkDeletion(plans []seekPlan) *errcode.Error {
+	var n int64
+	for i := range plans {
+		n += plans[i].Deletes
+	}
+	if n == 0 {
+		return nil
+	}
+	return errcode.New(errcode.BadArgs, fmt.Sprintf("the seek skips %s of a queue, which deletes them unless another consumer needs them", words.Records(n)),
+		"to accept that loss, add force=true")
+}
+
+// seekPreview returns a text that identifies a group and the topics of a seek, in whatever order they are named.
+func seekPreview(groupID string, to []group.StoredPosition) string {
+	ids := []string{groupID}
+	for _, p := range to {
+		ids = append(ids, p.TopicID)
+	}
+	slices.Sort(ids)
+	return previewDigest(slices.Compact(ids))
+}
+
+// previewDigest returns a short hash of what a dry run has shown.
+func previewDigest(shown ...any) string {
+	sum := sha256.Sum256(fmt.Appendln(nil, shown...))
+	return fmt.Sprintf("%x", sum[:8])
+}
