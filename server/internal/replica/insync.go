@@ -154,14 +154,15 @@ func (r *Replica) Lagging(now time.Time) (brokers []int32) {
 }
 
 // Behind yields the followers of a leader that lack some of its synced records, with their number. A follower that has not
-// fetched in this epoch has the committed records if it is in sync, and otherwise counts as empty. start is that of the log.
+// fetched in this epoch has the committed records if it is in sync, and otherwise is only known to lack those of this
+// epoch. start is that of the log.
 func (r *Replica) Behind(start record.Offset) iter.Seq2[int32, int64] {
 	return func(yield func(int32, int64) bool) {
 		for _, broker := range r.assignment.Replicas {
 			if r.role != leader || broker == r.me.Broker {
 				continue
 			}
-			has := start
+			has := max(start, r.leading.start)
 			if p := r.leading.followers[broker]; p != nil && p.incarnation != (Incarnation{}) {
 				has = max(start, p.synced)
 			} else if _, inSync := r.assignment.Entry(broker); inSync {

@@ -267,3 +267,10 @@ func BenchmarkSingleBroker(b *testing.B) {
 		b.Errorf("high watermark %d, end %d", r.HighWatermark(), r.log.next)
 	}
 }
+
+func TestFormerLeaderLacksNoRecordsOfEarlierEpochs(t *testing.T) {
+	r := newLeader(t, 1, Log{Next: 7, Epochs: []EpochStart{{Epoch: 4}}}, brokerA)
+	for broker, lag := range r.Behind(0) {
+		t.Errorf("broker %d lacks %d records", broker, lag)
+	}
+}

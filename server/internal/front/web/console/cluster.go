@@ -69,12 +69,20 @@ func troubles(c answer.Cluster, lags []answer.ReplicaLag) (all []trouble) {
 		}
 		for _, l := range lags {
 			if partition.ID(l.Partition) == p.Partition && l.Topic == p.Topic {
-				t.Details += fmt.Sprintf(" Broker %d lacks %s.", l.Broker, plural(l.Lag, "record"))
+				t.Details += fmt.Sprintf(" Broker %d lacks %s%s.", l.Broker, lagBound(c, l.Broker), plural(l.Lag, "record"))
 			}
 		}
 		all = append(all, t)
 	}
 	return all
+}
+
+// lagBound qualifies the lag of a broker that is not running, because a new leader does not know where its log ends.
+func lagBound(c answer.Cluster, id int32) string {
+	if slices.ContainsFunc(c.Brokers, func(b answer.ClusterBroker) bool { return int32(b.ID) == id && b.State == answer.StateRunning }) {
+		return ""
+	}
+	return "at least "
 }
 
 func (v *visit) moves() *errcode.Error {
