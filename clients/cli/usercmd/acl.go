@@ -12,7 +12,6 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/access"
-	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
 // RulesHelp explains the arguments of trunkline acl.
@@ -78,10 +77,7 @@ func (s *Shell) ruleCommand(name, done string, change func(*trunkline.Client, co
 
 // noteUnmatched points out a denial that may have a typing error, because nothing else would show that.
 func (s *Shell) noteUnmatched(ctx context.Context, c *trunkline.Client, pattern string) {
-	prefix, isPrefix := strings.CutSuffix(pattern, ">")
-	matches := func(t trunkline.Topic) bool {
-		return address.Match(pattern, t.Name) || isPrefix && strings.HasPrefix(t.Name, prefix)
-	}
+	matches := func(t trunkline.Topic) bool { return access.NamesTopic(pattern, t.Name) }
 	topics, err := c.Topics(ctx)
 	if err == nil && !slices.ContainsFunc(topics, matches) {
 		s.Note("no topic matches %s; the rule applies to subjects and to later topics", pattern)

@@ -37,7 +37,7 @@ func (cs *commands) removeGroupCommand() *cobra.Command {
 		if f.DryRun {
 			return cs.dryDeleteGroup(ctx, c, args[0], force)
 		}
-		if err := cs.shell.Confirm(ctx, f.Yes, "Delete the group "+args[0]+" and its committed offsets?"); err != nil {
+		if err := cs.shell.ConfirmSame(ctx, f.Yes, "Delete the group "+args[0]+" and its committed offsets?", groupID(ctx, c, args[0])); err != nil {
 			return err
 		}
 		if err := c.DeleteGroup(ctx, args[0], force); err != nil {
@@ -50,6 +50,16 @@ func (cs *commands) removeGroupCommand() *cobra.Command {
 		return err
 	})
 	return cmd
+}
+
+// groupID returns a function that looks up the id of a group. The id is empty after an error.
+func groupID(ctx context.Context, c *trunkline.Client, name string) func() string {
+	return func() string {
+		if g, err := c.GroupInfo(ctx, name); err == nil {
+			return g.ID
+		}
+		return ""
+	}
 }
 
 // checkBridgeGroup warns before the group of a bridge is deleted. It refuses that if the bridge is configured.
@@ -88,7 +98,7 @@ func (cs *commands) deletePositions(ctx context.Context, c *trunkline.Client, na
 	}
 	text := "would be deleted"
 	if !f.DryRun {
-		if err := cs.shell.Confirm(ctx, f.Yes, "Delete the committed offsets of "+name+" in "+topic+"?"); err != nil {
+		if err := cs.shell.ConfirmSame(ctx, f.Yes, "Delete the committed offsets of "+name+" in "+topic+"?", groupID(ctx, c, name)); err != nil {
 			return err
 		}
 		if err := c.DeleteGroupPositions(ctx, name, topic); err != nil {

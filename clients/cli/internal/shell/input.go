@@ -41,7 +41,7 @@ func (sh *Shell) Prompt(ctx context.Context) target.Prompt {
 
 // Confirm asks on a terminal before a destructive action. Without a terminal, the command itself is the confirmation.
 func (sh *Shell) Confirm(ctx context.Context, yes bool, question string) error {
-	if yes || !sh.IsTerminal(sh.Stdin) || !sh.IsTerminal(sh.Stderr) {
+	if !sh.asks(yes) {
 		return nil
 	}
 	sh.Out.Flush()
@@ -54,6 +54,26 @@ func (sh *Shell) Confirm(ctx context.Context, yes bool, question string) error {
 		return errors.New("not confirmed; nothing was changed")
 	}
 	return nil
+}
+
+// ConfirmSame works like Confirm for an action on a topic or group. identify returns its id. It fails if the name has
+// another id after the answer, because the user has then confirmed something else.
+func (sh *Shell) ConfirmSame(ctx context.Context, yes bool, question string, identify func() string) error {
+	if !sh.asks(yes) {
+		return nil
+	}
+	before := identify()
+	if err := sh.Confirm(ctx, yes, question); err != nil {
+		return err
+	}
+	if now := identify(); now != before && now != "" {
+		return errors.New("it was created again while the question was open; nothing was changed")
+	}
+	return nil
+}
+
+func (sh *Shell) asks(yes bool) bool {
+	return !yes && sh.IsTerminal(sh.Stdin) && sh.IsTerminal(sh.Stderr)
 }
 
 // Choose asks on a terminal for the value of a flag that was not given. Without a terminal, its error lists the choices.

@@ -71,7 +71,8 @@ func (cs *commands) trimTopic(ctx context.Context, c *trunkline.Client, addr add
 	if f.DryRun {
 		return cs.dryTrim(ctx, c, addr)
 	}
-	if err := cs.shell.Confirm(ctx, f.Yes, fmt.Sprintf("Remove the records below %s permanently?", addr)); err != nil {
+	question := fmt.Sprintf("Remove the records below %s permanently?", addr)
+	if err := cs.shell.ConfirmSame(ctx, f.Yes, question, topicID(ctx, c, string(addr.Topic))); err != nil {
 		return err
 	}
 	start, err := c.TrimTopic(ctx, addr.String())
@@ -83,6 +84,16 @@ func (cs *commands) trimTopic(ctx context.Context, c *trunkline.Client, addr add
 	}
 	_, err = fmt.Fprintf(cs.shell.Out, "%s is the first record now\n", start)
 	return err
+}
+
+// topicID returns a function that looks up the id of a topic. The id is empty after an error.
+func topicID(ctx context.Context, c *trunkline.Client, name string) func() string {
+	return func() string {
+		if topic, err := c.TopicInfo(ctx, name); err == nil {
+			return topic.ID
+		}
+		return ""
+	}
 }
 
 // dryTrim finds out where a trim would end.
@@ -146,7 +157,7 @@ func (cs *commands) deleteTopic(ctx context.Context, c *trunkline.Client, name s
 		cs.shell.Note("%s is attached, so its uploaded records stay in object storage.", name)
 		question = "Detach the topic " + name + "?"
 	}
-	if err := cs.shell.Confirm(ctx, f.Yes, question); err != nil {
+	if err := cs.shell.ConfirmSame(ctx, f.Yes, question, topicID(ctx, c, name)); err != nil {
 		return err
 	}
 	if err := c.DeleteTopic(ctx, name); err != nil {

@@ -123,6 +123,16 @@ func TestPromptsAreOnTerminalsOnly(t *testing.T) {
 		t.Errorf("exit code %d\n%s", code, term.text())
 	}
 	s.Dial().Ask("SEND t x")
+	term = onTerminal(t, s, nil, "topic", "rm", "t")
+	term.waitFor(t, question)
+	s.Dial().Ask("TOPIC DELETE t")
+	s.Dial().Ask("SEND t x")
+	if _, err := term.master.WriteString("y\n"); err != nil {
+		t.Fatal(err)
+	}
+	if code := term.end(); code != 1 || !strings.Contains(term.text(), "created again") {
+		t.Errorf("with a new topic: exit code %d\n%s", code, term.text())
+	}
 	term = onTerminal(t, s, nil, "topic", "rm", "t", "--yes")
 	if code := term.end(); code != 0 || strings.Contains(term.text(), "[y/N]") {
 		t.Errorf("with --yes: exit code %d\n%s", code, term.text())
