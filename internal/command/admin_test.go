@@ -85,6 +85,7 @@ func TestWordsOfARequestAreItsCommand(t *testing.T) {
 		"TOPIC CREATE a partitions=2 sync=never", "TOPIC ALTER a partitions=3 accept_reorder=true", "TOPIC TRIM a/1@5", "TOPIC COMPACT a", "TOPIC DELETE a",
 		"GROUP LIST", "GROUP INFO g", "GROUP LAG g", "COMMITTED g", "COMMITTED g a", "GROUP CREATE g start=latest", "GROUP ALTER g start=latest",
 		"GROUP SEEK g a@1h b/2@-3 c@2026-01-02T03:04:05.006Z dry_run=true force=true", "GROUP SEEK g from=h", "GROUP REDRIVE g dry_run=true",
+		"GROUP SEEK g a@1 repeat=false expect=0f", "GROUP REDRIVE g expect=2-0f",
 		"GROUP DELETE g force=true", "GROUP DELETE g topic=a", "GROUP RESTORE",
 		"CLUSTER DRAIN 0 dry_run=true fewer_racks=true", "CLUSTER MOVE a/1 to=2,3", "CLUSTER REBALANCE",
 	} {

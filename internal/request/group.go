@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // Requests that show or change consumer groups.
@@ -90,6 +91,11 @@ const (
 	RepeatAlways   Repeat = "true"  // in all partitions
 	RepeatNever    Repeat = "false" // in no partition; a position that would move back stays
 )
+
+// KeepsFinished reports whether a move between two offsets of a partition leaves the finished records finished.
+func (r Repeat) KeepsFinished(from, to record.Offset) bool {
+	return r == RepeatNever || r == RepeatBackward && to >= from
+}
 
 // ParseRepeat parses the value of repeat=.
 func ParseRepeat(text string) (Repeat, *errcode.Error) {

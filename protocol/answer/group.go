@@ -130,6 +130,7 @@ type Move struct {
 	From      record.Offset `json:"from"` // -1 if the group had no position
 	To        record.Offset `json:"to"`
 
+	// Only a dry run sets Skips and Repeats.
 	Skips   int64 `json:"skips,omitempty"`   // unfinished records that the group will not receive
 	Repeats int64 `json:"repeats,omitempty"` // records that the group had finished or passed, and will receive
 	Deletes int64 `json:"deletes,omitempty"` // skipped records that a queue deletes, unless another consumer needs them
@@ -157,6 +158,8 @@ type Redriven struct {
 	Deleted int    `json:"deleted"` // dead letters that cannot be delivered, because the topic of their record was deleted
 	// Preview is set by a dry run. A redrive that passes it as expect applies only to the dead letters that were counted.
 	Preview string `json:"preview,omitempty"`
+	// Oldest is set by a dry run. It has the first waiting letter of each partition of the dead-letter topic.
+	Oldest []PartitionPosition `json:"oldest,omitempty"`
 }
 
 // Restored lists the groups that continue at the positions of their checkpoints.

@@ -2,6 +2,7 @@ package tlfake
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -109,20 +110,46 @@ func (c *conn) seekGroup(r request.Seek) (any, *errcode.Error) {
 			seek.Positions, seek.TopicIDs[p.Topic] = append(seek.Positions, p.Position), p.TopicID
 		}
 	}
+	return c.applySeek(g, r, seek)
+}
+
+// applySeek counts offsets as records, and its preview identifies only the group.
+func (c *conn) applySeek(g *consumers, r request.Seek, seek group.Seek) (any, *errcode.Error) {
+	preview := c.describeGroup(g).ID
+	if r.Expect != "" && r.Expect != preview {
+		return nil, errcode.New(errcode.ExpectationFailed, "the preview was about another group", "nothing was changed; check a new preview")
+	}
 	all := answer.Moves{Group: r.Name, DryRun: r.DryRun, Moves: []answer.Move{}}
-	for _, p := range seek.Positions {
-		from, ok := g.state.Next(p.Partition)
-		if !ok {
-			from = -1
+	kept := make(map[group.Partition]group.Ranges)
+	for i, p := range seek.Positions {
+		m := answer.Move{Topic: p.Topic, Partition: p.ID, From: -1, To: p.Next}
+		before := g.queue.finished(p.Partition)
+		if next, ok := g.state.Next(p.Partition); ok {
+			before = before.Add(group.Range{To: next})
+			m.From = before.Skip(0)
 		}
-		all.Moves = append(all.Moves, answer.Move{Topic: p.Topic, Partition: p.ID, From: from, To: p.Next})
-	}
-	if !r.DryRun {
-		if len(g.members) > 0 && !seek.Force || g.step(seek) != nil {
-			return nil, g.errActive()
+		var after group.Ranges
+		if r.Repeat.KeepsFinished(m.From, m.To) {
+			m.To = max(m.To, m.From)
+			after = slices.Clone(before)
 		}
-		g.queue.seek(seek.Positions)
+		after = after.Add(group.Range{To: m.To})
+		if r.DryRun {
+			m.Skips = after.Without(before).Count()
+			m.Repeats = before.Without(after).Count()
+		}
+		all.Moves = append(all.Moves, m)
+		seek.Positions[i].Next = after.Skip(0)
+		kept[p.Partition] = after.From(seek.Positions[i].Next)
 	}
+	if r.DryRun {
+		all.Preview = preview
+		return all, nil
+	}
+	if len(g.members) > 0 && !seek.Force || g.step(seek) != nil {
+		return nil, g.errActive()
+	}
+	g.queue.seek(seek.Positions, kept, &g.set)
 	return all, nil
 }
 

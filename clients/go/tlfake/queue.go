@@ -328,13 +328,29 @@ func (g *consumers) apply(d *jetstream.Delivery, kind jetstream.AckKind, delay t
 }
 
 // seek has the group continue at new positions.
-func (q *queue) seek(to []group.Position) {
+func (q *queue) seek(to []group.Position, finished map[group.Partition]group.Ranges, set *group.Settings) {
 	for l, p := range q.parts {
-		if slices.ContainsFunc(to, func(at group.Position) bool { return at.Partition == l.key() }) {
-			p.records.Abandon()
-			delete(q.parts, l)
+		i := slices.IndexFunc(to, func(at group.Position) bool { return at.Partition == l.key() })
+		if i < 0 {
+			continue
+		}
+		p.records.Abandon()
+		delete(q.parts, l)
+		if done := finished[l.key()]; len(done) > 0 {
+			q.stamps++
+			q.parts[l] = &queuePart{records: group.NewRecords(set.Rules(), &q.members, to[i].Next, done), stamp: q.stamps}
 		}
 	}
+}
+
+// finished returns a copy of the offsets that the queue subscriptions have finished in a partition.
+func (q *queue) finished(at group.Partition) group.Ranges {
+	for l, p := range q.parts {
+		if l.key() == at {
+			return slices.Clone(p.records.DoneAbove()).Add(group.Range{To: p.records.Position()})
+		}
+	}
+	return nil
 }
 
 // counts returns what GROUP INFO says about records, or nil if the group has had no queue subscription.

@@ -36,6 +36,7 @@ type deadLetters struct {
 	failure  error           // of the last attempt to store them
 	redriven deadletter.Ends // up to where GROUP REDRIVE has read them
 	unsaved  bool            // redriven is not stored
+	handled  int64           // records that the group had given up when a redrive last left no letter waiting
 	reports  []report        // wait until their records are stored as dead letters; at most deferredMax
 }
 

@@ -9,11 +9,12 @@ import (
 )
 
 // GivenUp returns how many records each group has given up, if any. It reads no log.
+// It leaves out a group whose dead letters were all redriven in this term.
 func (c *Coordinator) GivenUp() map[string]int64 {
 	counts := make(map[string]int64)
 	for _, g := range c.groups.all() {
 		g.mu.Lock()
-		if n := g.delivered.statusLocked().givenUp; n > 0 {
+		if n := g.delivered.statusLocked().givenUp; n > 0 && n > g.sender.letters.handled {
 			counts[g.meta.Name] = n
 		}
 		g.mu.Unlock()

@@ -48,7 +48,8 @@ func (c *Coordinator) Redrive(ctx context.Context, r request.Redrive, mayRead fu
 	g.mu.Lock()
 	topic := g.set.Records.DeadLetter
 	owner := g.meta.Owner
-	had := topic == "" && g.delivered.statusLocked().givenUp > 0
+	givenUp := g.delivered.statusLocked().givenUp
+	had := topic == "" && givenUp > 0
 	if topic != "" {
 		if g.state.HasBegun() { // a topic may have been created again just now
 			g.updateTopicsLocked(time.Now())
@@ -69,13 +70,14 @@ func (c *Coordinator) Redrive(ctx context.Context, r request.Redrive, mayRead fu
 		return result, fault
 	}
 	stored := make(chan *errcode.Error, 1)
-	run := redrive{sender: g.sender, scan: &scan, result: &result, taken: make(map[group.Position]bool)}
+	run := redrive{sender: g.sender, scan: &scan, result: &result, givenUp: givenUp, taken: make(map[group.Position]bool)}
 	run.mayInherit = mayRead(owner, topic)
 	if fault := run.limitTo(r.Expect); fault != nil {
 		return result, fault
 	}
 	if dryRun {
 		result.Preview = run.preview(len(scan.Letters) - run.later)
+		result.Oldest = oldestLetters(scan.Letters)
 	}
 	run.apply(func(err *errcode.Error) { stored <- err })
 	if fault := <-stored; fault != nil || dryRun {
@@ -83,6 +85,16 @@ func (c *Coordinator) Redrive(ctx context.Context, r request.Redrive, mayRead fu
 	}
 	c.env.log.Info("a consumer group receives failed records again", "group", name, "records", result.Records, "deleted", result.Deleted)
 	return result, nil
+}
+
+// oldestLetters returns the first letter of each partition. A scan has the letters of a partition together and in order.
+func oldestLetters(letters []deadletter.Letter) (all []answer.PartitionPosition) {
+	for i, l := range letters {
+		if i == 0 || letters[i-1].At.ID != l.At.ID {
+			all = append(all, answer.PartitionPosition{Topic: l.At.Topic, Partition: l.At.ID, Offset: l.At.Offset})
+		}
+	}
+	return all
 }
 
 // boxWait is how long a redrive waits for the dead letters that are being stored.
@@ -98,8 +110,9 @@ type redrive struct {
 	result *answer.Redriven
 	taken  map[group.Position]bool // offsets that earlier letters of the scan have got
 
-	mayInherit bool // see deadletter.Letter.IsInherited
-	later      int  // letters at the end of the scan that were stored after the preview
+	mayInherit bool  // see deadletter.Letter.IsInherited
+	givenUp    int64 // records that the group had given up before the scan
+	later      int   // letters at the end of the scan that were stored after the preview
 }
 
 // preview returns a text that identifies the group and the first n letters of the scan.
@@ -177,6 +190,9 @@ func (r *redrive) apply(done func(*errcode.Error)) {
 	}
 	r.sender.letters.redriven = r.scan.Advance(r.sender.letters.redriven).WithWaiting(waiting)
 	r.sender.letters.unsaved = true
+	if len(waiting) == 0 {
+		r.sender.letters.handled = r.givenUp
+	}
 	r.sender.saveLocked(func(err *errcode.Error) {
 		if err != nil {
 			err = errcode.Wrap(errcode.StorageUnknown, err, "the redrive has begun, but may not be stored: "+err.What, "try again")

@@ -166,3 +166,13 @@ func TestRedriveAppliesOnlyToThePreviewedLetters(t *testing.T) {
 		f.expect("records of the next redrive", f.redrive(false, true), 2)
 	})
 }
+
+func TestGivenUpLeavesOutAGroupAfterItsRedrive(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.createWithLetters(storedLetter{})
+		f.group().sender.counts.givenUp = 1
+		f.expect("before", f.c.GivenUp(), map[string]int64{groupName: 1})
+		f.redrive(false, true)
+		f.expect("after", len(f.c.GivenUp()), 0)
+	})
+}

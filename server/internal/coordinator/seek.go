@@ -58,7 +58,7 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, kin
 		return moves, errcode.New(errcode.ExpectationFailed, "the preview was about another group or topic, which may have had the same name",
 			"nothing was changed; check a new preview")
 	}
-	plans, fault := g.planSeek(ctx, wanted, r.Repeat, kind)
+	plans, fault := g.planSeek(ctx, wanted, r, kind)
 	if fault != nil {
 		return moves, fault
 	}

@@ -24,8 +24,7 @@ type seekPlan struct {
 	answer.Move
 	topicID       string
 	keepsFinished bool                 // no finished record is delivered again
-	topic         *broker.Topic        // nil: the topic was deleted, or the effect is not counted
-	log           *commitlog.Partition // nil without topic
+	log           *commitlog.Partition // nil if it is offline, or not needed
 }
 
 func (p *seekPlan) partition() group.Partition {
@@ -72,33 +71,42 @@ func (g *Group) progressLocked(plan *seekPlan) (progress partitionProgress, ok b
 	}
 	progress.finished = slices.Clone(p.records.DoneAbove()).Add(group.Range{To: p.records.Position()})
 	progress.copies = maps.Clone(p.records.Copies())
-	if p.log == nil {
-		return progress, true
-	}
-	end, isCut := p.log.TruncatedSince(p.truncations)
-	if g.positions.restored[at] {
-		end, isCut = p.log.ReadBound(), true
-	}
-	if isCut { // new records get the offsets from end on
-		progress.finished = progress.finished.Without(group.Ranges{{From: end, To: math.MaxInt64}})
-	}
+	progress.finished = progress.finished.Without(group.Ranges{{From: g.trustedEndLocked(p), To: math.MaxInt64}})
 	return progress, true
 }
 
-// planSeek returns the moves to new positions. It counts their effects, unless the seek is part of another operation.
-func (g *Group) planSeek(ctx context.Context, to []group.StoredPosition, repeat request.Repeat, kind seekKind) ([]seekPlan, *errcode.Error) {
+// trustedEndLocked returns the offset from which the progress of a partition may refer to records that its log has lost.
+func (g *Group) trustedEndLocked(p *sharedPartition) record.Offset {
+	isUnchecked := g.positions.restored[p.name]
+	switch {
+	case isUnchecked && p.log == nil:
+		return p.records.Position()
+	case isUnchecked:
+		return p.log.ReadBound()
+	case p.log != nil:
+		if end, isCut := p.log.TruncatedSince(p.truncations); isCut {
+			return end
+		}
+	}
+	return math.MaxInt64
+}
+
+// planSeek returns the moves to new positions. A dry run counts their effects. Other seeks count only the deletions.
+func (g *Group) planSeek(ctx context.Context, to []group.StoredPosition, r request.Seek, kind seekKind) ([]seekPlan, *errcode.Error) {
 	plans := make([]seekPlan, len(to))
 	for i, p := range to {
 		plan := &plans[i]
 		plan.Move = answer.Move{Topic: p.Topic, Partition: p.ID, From: answer.Unknown, To: p.Next}
 		plan.topicID = p.TopicID
-		if t := g.env.topics.lookup(p.Topic); kind == seekMoves && hasPartition(t, p.TopicID, p.ID) {
-			log, fault := g.env.logs.open(t, p.ID)
-			if fault != nil {
+		t := g.env.topics.lookup(p.Topic)
+		usesLog := kind == seekMoves && hasPartition(t, p.TopicID, p.ID)
+		counts := usesLog && (r.DryRun || t.Meta.IsQueue())
+		if usesLog {
+			var fault *errcode.Error
+			plan.log, fault = g.env.logs.open(t, p.ID)
+			if fault != nil && counts {
 				return nil, fault
 			}
-			plan.topic = t
-			plan.log = log
 		}
 		var filter *groupreader.Filter
 		g.mu.Lock()
@@ -110,22 +118,24 @@ func (g *Group) planSeek(ctx context.Context, to []group.StoredPosition, repeat 
 		if hasPosition {
 			plan.From = before.next()
 		}
-		isForward := plan.To >= plan.From
-		plan.keepsFinished = repeat == request.RepeatNever || repeat == request.RepeatBackward && isForward
+		plan.keepsFinished = r.Repeat.KeepsFinished(plan.From, plan.To)
 		if plan.keepsFinished {
 			plan.To = max(plan.To, plan.From)
 		}
-		if plan.log != nil {
-			plan.countEffect(ctx, before, filter)
+		if counts {
+			plan.countEffect(ctx, t, before, filter)
+		}
+		if !r.DryRun {
+			plan.Skips, plan.Repeats = 0, 0
 		}
 	}
 	return plans, nil
 }
 
 // countEffect counts the records that the move skips, repeats and deletes.
-func (p *seekPlan) countEffect(ctx context.Context, before partitionProgress, filter *groupreader.Filter) {
+func (p *seekPlan) countEffect(ctx context.Context, t *broker.Topic, before partitionProgress, filter *groupreader.Filter) {
 	after := before.after(p)
-	p.AtMost = p.topic.Set.IsCompacted() && !p.topic.Set.IsExact()
+	p.AtMost = t.Set.IsCompacted() && !t.Set.IsExact()
 	p.Skips = p.countRecords(ctx, after.finished.Without(before.finished), filter)
 	p.Repeats = p.countRecords(ctx, before.finished.Without(after.finished), filter)
 	for off := range before.copies {
@@ -135,7 +145,7 @@ func (p *seekPlan) countEffect(ctx context.Context, before partitionProgress, fi
 			p.Skips++
 		}
 	}
-	if p.topic.Meta.IsQueue() {
+	if t.Meta.IsQueue() {
 		p.Deletes = p.Skips
 	}
 }

@@ -135,7 +135,7 @@ func manage(u user) {
 		`POST /groups {"name":"billing"}`, "201 …",
 		`PATCH /groups/billing {"settings":{"start":"latest"}}`, "200 …",
 		"GET /groups/billing", `200 {…"start":"latest"…`,
-		`POST /groups/billing/seek?dry_run=true {"to":["orders/1@0"]}`, `200 {…"dry_run":true,"moves":[{"topic":"orders","partition":1,"from":-1,"to":0}]}`,
+		`POST /groups/billing/seek?dry_run=true {"to":["orders/1@0"]}`, `200 {…"dry_run":true,"moves":[{"topic":"orders","partition":1,"from":-1,"to":0}],"preview":"…"}`,
 		"GET /groups/billing/lag", `200 {"name":"billing","lag":0,…`,
 		`POST /groups/billing/seek?dry_run=false {"to":["orders/1@0"]}`, `200 {…"dry_run":false…`,
 		"GET /groups/billing/lag", `200 {"name":"billing","lag":1,…`,

@@ -51,7 +51,7 @@ func TestRedriveDeliversFailedRecordsOnce(t *testing.T) {
 			scenario.Request(t, l, "TOPIC DELETE jobs", "+OK jobs")
 			harness.Eventually(t, "the group has no such topic", func() bool {
 				l.Ask("GROUP REDRIVE jobs:workers dry_run=true")
-				return strings.HasSuffix(l.Read(), `"records":0,"deleted":1}`)
+				return strings.Contains(l.Read(), `"records":0,"deleted":1`)
 			})
 		})
 	}
