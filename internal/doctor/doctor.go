@@ -81,6 +81,7 @@ func (d *Report) isForbidden(check string, err error) bool {
 		what, hint = what[:i], what[i+len("; "):]
 	}
 	d.Note(check, hint, "not checked: %s", what)
+	d.findings[len(d.findings)-1].IsForbidden = true
 	return true
 }
 

@@ -22,6 +22,7 @@ type Change struct {
 	Bucket, Key string
 	Value       []byte
 	IsDelete    bool
+	TTL         string // after which the new revision expires, as in the header Nats-TTL; empty: none
 	// Expected is the newest revision that the key must have, or 0 if it must have no history. nil accepts any revision.
 	Expected *uint64
 }
@@ -52,6 +53,9 @@ func (c Change) Headers() [][2]string {
 	all := [][2]string{{"Nats-Expected-Stream", Keys(c.Bucket).Topic}}
 	if c.Expected != nil {
 		all = append(all, [2]string{"Nats-Expected-Last-Subject-Sequence", fmt.Sprint(*c.Expected)})
+	}
+	if c.TTL != "" {
+		all = append(all, [2]string{jetstream.TTLHeader, c.TTL})
 	}
 	if c.IsDelete {
 		all = append(all, [2]string{"KV-Operation", "DEL"})

@@ -5,11 +5,13 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -91,6 +93,9 @@ func Operation(r *record.Record) string {
 func EntryOf(key string, at record.Offset, r *record.Record, bytesMax int) answer.Entry {
 	e := answer.Entry{Key: key, Revision: jetstream.Sequence(0, at), Time: timeOf(r), Operation: Operation(r), Bytes: len(r.Value)}
 	e.Truncated = e.Bytes > bytesMax
+	if i := slices.IndexFunc(r.Headers, func(h record.Header) bool { return string(h.Key) == jetstream.TTLHeader }); i >= 0 {
+		e.TTL = errcode.Clip(string(r.Headers[i].Value))
+	}
 	shown := r.Value[:min(e.Bytes, bytesMax)]
 	if utf8.Valid(r.Value) {
 		e.Text = new(strings.ToValidUTF8(string(shown), "")) // without a character that was cut

@@ -73,6 +73,7 @@ type CreateTopic struct {
 type AlterTopic struct {
 	Returns[Name]
 	Name          string
+	ID            string // that the topic must have; empty: any
 	Partitions    int32  // 0: no change
 	Partitioner   string // empty: no change
 	AcceptReorder bool   // keys may move to other partitions

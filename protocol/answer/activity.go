@@ -96,6 +96,7 @@ type Finding struct {
 	Fix   string `json:"fix,omitempty"`
 	Group string `json:"-"` // the consumer group that it is about, if any
 
+	IsForbidden bool         `json:"-"` // the check was left out, because the user lacks a permission
 	Transaction *Transaction `json:"-"` // the transaction that it is about, if any
 }
 

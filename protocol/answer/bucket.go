@@ -39,6 +39,7 @@ type Entry struct {
 	Text      *string   `json:"value,omitempty"`        // the value if it is UTF-8
 	Binary    []byte    `json:"value_base64,omitempty"` // any other value
 	Truncated bool      `json:"truncated,omitempty"`    // only the beginning of the value is included
+	TTL       string    `json:"ttl,omitempty"`          // the header Nats-TTL, after which this revision expires
 }
 
 // Value returns Text or Binary.

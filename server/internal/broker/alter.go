@@ -21,6 +21,7 @@ type Alteration struct {
 	// Settings changes the settings in place, or returns why it cannot. nil: no change.
 	Settings    func(s *setting.Topic) *errcode.Error
 	seal        group.Seal     // ignored if the topic has another key
+	ID          string         // that the topic must have; empty: any
 	Partitioner string         // empty: no change
 	Partitions  int32          // 0: no change
 	Chosen      ChosenReplicas // of the new partitions
@@ -81,7 +82,7 @@ func (b *Broker) alter(ctx context.Context, lookup func([]byte) *Topic, name str
 }
 
 func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alteration) error {
-	if t == nil {
+	if t == nil || a.ID != "" && a.ID != t.Meta.ID {
 		return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "TOPIC LIST lists the topics")
 	}
 	store, err := b.Metadata(ctx)

@@ -86,7 +86,7 @@ func (c *Caller) checkSubjects(t *setting.Topic, recorded []string) *errcode.Err
 
 func (a topicAdmin) alterTopic(ctx context.Context, r request.AlterTopic) *errcode.Error {
 	change := broker.Alteration{
-		Partitions: r.Partitions, Partitioner: r.Partitioner,
+		ID: r.ID, Partitions: r.Partitions, Partitioner: r.Partitioner,
 		AcceptReorder: r.AcceptReorder, AcceptDelete: r.AcceptDelete, Stream: r.Stream,
 	}
 	var given []string
@@ -108,12 +108,16 @@ func (a topicAdmin) checked(name string, given []string, change func(*setting.To
 		if t.Tier.IsOn && !before.Tier.IsOn {
 			t.CompleteTier(a.TopicDefaults(), given)
 		}
-		keepsLess := IsLower(t.RetentionTime, before.RetentionTime) || IsLower(t.RetentionBytes+1, before.RetentionBytes+1)
-		if err == nil && (keepsLess || t.CompactsMore(&before) || before.Tier.IsOn && !t.Tier.IsOn) {
+		if err == nil && (KeepsLess(t, &before) || t.CompactsMore(&before) || before.Tier.IsOn && !t.Tier.IsOn) {
 			err = a.Authorize(Delete, Topic(name))
 		}
 		return err
 	}
+}
+
+// KeepsLess reports whether retention deletes records that it would keep with the settings before.
+func KeepsLess(t, before *setting.Topic) bool {
+	return IsLower(t.RetentionTime, before.RetentionTime) || IsLower(t.RetentionBytes+1, before.RetentionBytes+1)
 }
 
 // IsLower reports whether a limit was lowered, which deletes records. Only positive numbers are limits.

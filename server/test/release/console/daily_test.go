@@ -79,7 +79,7 @@ func TestAddUsersAndRules(t *testing.T) {
 	b.fill("resource", "topic:orders")
 	b.follow("Add rule", "has no action")
 	b.eval(`document.querySelectorAll("[value=produce], [value=create]").forEach(box => box.click())`)
-	b.follow("Add rule", "allow produce topic:orders", "allow create topic:orders")
+	b.follow("Add rule", "allow produce topic:orders", "allow create topic:orders", "no topic matches")
 	b.looksWhole("rules")
 	dial(t, s, "AUTH "+token, "SEND orders one tea")
 	b.follow("Remove…", "This removes the rule that allows")

@@ -39,7 +39,7 @@ func TestUserWithFewPermissions(t *testing.T) {
 	for _, path := range []string{"/", "/topics", "/groups", "/users"} {
 		b.open(path)
 		b.await("!document.body.innerText.includes('Running the checks')")
-		b.lacks("payroll", "wages", "root", "NOT_ALLOWED")
+		b.lacks("payroll", "wages", "root", "NOT_ALLOWED", "not checked")
 	}
 	b.open("/users/clerk", "allow consume topic:orders")
 	b.looksWhole("user")

@@ -714,6 +714,7 @@ components:
         value: {type: string}
         value_base64: {type: string, format: byte}
         truncated: {type: boolean}
+        ttl: {type: string, description: The header Nats-TTL of the revision.}
     KeyReceipt:
       type: object
       description: The operation is put or delete.
@@ -996,6 +997,10 @@ components:
         dry_run: {type: boolean}
         records: {type: integer}
         deleted: {type: integer}
+        oldest:
+          type: array
+          description: Set by a dry run. The oldest waiting dead letter of each partition.
+          items: {type: object, properties: {topic: {type: string}, partition: {type: integer}, offset: {type: integer, format: int64}}}
         preview: {type: string, description: Set by a dry run. Pass it as expect.}
     Cluster:
       type: object
@@ -1256,8 +1261,8 @@ components:
         partition: {type: integer}
         from: {type: integer, format: int64}
         to: {type: integer, format: int64}
-        skips: {type: integer, format: int64, description: Unfinished records that the group will not receive.}
-        repeats: {type: integer, format: int64, description: Records that the group will receive again.}
+        skips: {type: integer, format: int64, description: In a dry run. Unfinished records that the group will not receive.}
+        repeats: {type: integer, format: int64, description: In a dry run. Records that the group will receive again.}
         deletes: {type: integer, format: int64, description: "Skipped records that a queue deletes, unless another consumer needs them."}
         at_most: {type: boolean, description: The counts are upper bounds.}
     Problem:

@@ -135,8 +135,10 @@ var results = map[string]string{
 	"publish": "The record was stored.", "duplicate": "The topic has a record with this id already, so nothing was stored.",
 	"seek": "The offsets were reset.", "redrive": "The group receives its dead letters again.",
 	"rules": "The rules were changed.", "password": "The password was changed.", "delete-user": "The user was deleted.",
-	"empty-some": "The readable partitions were emptied. The other partitions still have their records.",
-	"empty":      "The records were deleted.", "delete-group": "The group was deleted.", "abort": "The transaction was aborted.",
+	"redrive-none":    "No dead letter was waiting, so nothing was redriven.",
+	"rules-unmatched": "The rules were changed, but no topic matches the new rule. It applies to subjects and to later topics.",
+	"empty-some":      "The readable partitions were emptied. The other partitions still have their records.",
+	"empty":           "The records were deleted.", "delete-group": "The group was deleted.", "abort": "The transaction was aborted.",
 	"cancel": "The schedule was cancelled.", "put": "The value was stored.", "delete-key": "The key was deleted.",
 	"publish-other-partition": "The record was stored. The key seems to have records in another partition, which this tombstone does not " +
 		"delete. Search for the key, and select Publish a tombstone on its record.",
@@ -144,11 +146,17 @@ var results = map[string]string{
 		"schemas differ. To replace or delete a record, edit that record, and leave its key and the key's schema unchanged.",
 }
 
+// isWarning reports whether a key of results needs the user's attention.
+func isWarning(done string) bool {
+	return strings.HasPrefix(done, "publish-other-") || done == "rules-unmatched" || done == "redrive-none"
+}
+
 type console struct {
-	gate     *web.Gate
-	url      string // auth.console_url; may be empty
-	sessions sessions
-	streams  [streamKinds]atomic.Int32 // in progress
+	gate      *web.Gate
+	url       string // auth.console_url; may be empty
+	sessions  sessions
+	responses responses
+	streams   [streamKinds]atomic.Int32 // in progress
 }
 
 // New returns the handler for the path / and all below it. url is the origin at which browsers reach it, or "".
@@ -202,14 +210,19 @@ func (c *console) guard(page route) http.Handler {
 			return
 		}
 		v.set(data{"Sections": visible, "May": offers{client}, "Done": results[r.Form.Get("done")]})
-		v.set(data{"DoneWarns": strings.HasPrefix(r.Form.Get("done"), "publish-other-")})
+		v.set(data{"DoneWarns": isWarning(r.Form.Get("done"))})
 		v.set(data{"User": client.User(), "Identity": client.Identity(), "HasSession": c.sessions.has(r)})
-		if err == nil {
-			err = page.handle(v)
-		}
 		if err != nil {
 			v.fail(err)
+			return
 		}
+		c.responses.serve(w, r, func(w http.ResponseWriter, r *http.Request) {
+			v.w = w
+			v.r = r
+			if err := page.handle(v); err != nil {
+				v.fail(err)
+			}
+		})
 	}, c.refuse)
 }
 

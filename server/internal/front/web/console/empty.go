@@ -79,6 +79,7 @@ func (v *visit) empty(t topicRow) *errcode.Error {
 	if err := t.checkEmptiable(); err != nil {
 		return err
 	}
+	v.set(data{"WaitingLetters": v.lettersIn(t.Name)})
 	if !v.isPost() {
 		return v.show(nil)
 	}

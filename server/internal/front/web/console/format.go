@@ -1,6 +1,7 @@
 package console
 
 import (
+	"crypto/rand"
 	"fmt"
 	"html/template"
 	"math"
@@ -27,7 +28,8 @@ var functions = template.FuncMap{
 	"removal":   func(operation string) string { return removals[operation] },
 	"topic":     topicPath, "group": groupPath, "bucket": bucketPath, "segment": url.PathEscape,
 	"tone": func(state string) string { return tones[state] }, "headline": headline, "sentence": sentence,
-	"has": slices.Contains[[]int32], "partitionState": partitionState, "effect": effect, "commands": commands.Replace,
+	"has": slices.Contains[[]int32], "partitionState": partitionState, "effect": words.Effect, "commands": commands.Replace,
+	"once":     rand.Text,
 	"progress": words.Progress, "transaction": transactionPath, "abort": abortPath, "due": dueTime, "difference": words.Difference,
 }
 

@@ -3,14 +3,12 @@ package console
 import (
 	"cmp"
 	"context"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/words"
-	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -184,95 +182,4 @@ func (v *visit) bridgeOf(group string) string {
 		}
 	}
 	return ""
-}
-
-// letters shows those of the newest dead letters that belong to the group. Several groups may share their topic.
-func (v *visit) letters(g answer.GroupInfo) *errcode.Error {
-	topic := g.Settings["dead_letter"]
-	if topic == "" {
-		return v.show(nil)
-	}
-	t, err := ask(v, request.TopicInfo{Name: topic})
-	switch {
-	case err != nil && err.Code == errcode.UnknownTopic: // the first dead letter creates it
-		return v.show(nil)
-	case err != nil:
-		return v.show(data{"Err": err})
-	}
-	w, err := v.window(span{Address: address.ParseLiteral([]byte(topic)), partitions: len(t.Partitions), isBackward: true, rows: 4 * rowsMax})
-	return v.show(data{"Rows": slices.DeleteFunc(w.Rows, func(r row) bool { return r.group != g.Name }), "Offline": w.Offline, "Err": err})
-}
-
-func (v *visit) redrive(g answer.GroupInfo) *errcode.Error {
-	preview, err := ask(v, request.Redrive{Name: g.Name, DryRun: !v.isPost()})
-	if err != nil || v.isPost() {
-		return v.finish(err, groupPath(g.Name)+"?done=redrive")
-	}
-	return v.show(data{"Preview": preview})
-}
-
-// seek shows a preview. Its confirmation applies the offsets that were shown, also if the position was a relative time.
-func (v *visit) seek(g answer.GroupInfo) *errcode.Error {
-	positions, err := ask(v, request.Committed{Name: g.Name})
-	if err != nil {
-		return err
-	}
-	var topics []string
-	for _, p := range positions.Partitions {
-		topics = append(topics, p.Topic)
-	}
-	slices.Sort(topics)
-	topic := v.r.Form.Get("topic")
-	if topic == "" && len(topics) > 0 {
-		topic = topics[0]
-	}
-	v.set(data{"Topics": slices.Compact(topics), "Topic": topic})
-	if v.r.Form.Get("to") == "" {
-		return v.show(nil)
-	}
-	to, _, err := v.address(topic, "to")
-	if err != nil {
-		return v.show(data{"Err": err})
-	}
-	var failure *errcode.Error
-	if v.isPost() {
-		if failure = v.move(g.Name, v.r.PostForm["move"]); failure != nil && failure.Code == errcode.LineTooLong {
-			failure = v.move(g.Name, []string{to.String()}) // one command cannot hold the offsets of so many partitions
-		}
-		if failure == nil {
-			return v.finish(nil, groupPath(g.Name)+"?done=seek")
-		}
-	}
-	dryRun := request.Seek{Name: g.Name, DryRun: true, Force: true}
-	if err := dryRun.AddAddresses([]string{to.String()}, "enter an offset, a time, earliest or latest"); err != nil {
-		return v.show(data{"Err": cmp.Or(failure, err)})
-	}
-	preview, err := ask(v, dryRun)
-	return v.show(data{"Moves": preview.Moves, "Err": cmp.Or(failure, err)})
-}
-
-func (v *visit) move(group string, addresses []string) *errcode.Error {
-	const hint = "open the preview again"
-	if len(addresses) == 0 {
-		return errcode.New(errcode.BadArgs, "the form has no offsets", hint)
-	}
-	r := request.Seek{Name: group, Force: v.r.PostForm.Has("force")}
-	if err := r.AddAddresses(addresses, hint); err != nil {
-		return err
-	}
-	_, err := ask(v, r)
-	return err
-}
-
-// effect describes a move in a preview.
-func effect(m answer.Move) string {
-	switch {
-	case m.From < 0:
-		return "begins here"
-	case m.To > m.From:
-		return "skips " + plural(m.To-m.From, "record")
-	case m.To < m.From:
-		return "reads " + plural(m.From-m.To, "record") + " again"
-	}
-	return "no change"
 }

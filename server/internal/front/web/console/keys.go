@@ -111,16 +111,32 @@ func (v *visit) unusedRevision(c natsbucket.Change) (uint64, *errcode.Error) {
 	return newest.Revision, nil
 }
 
+// editKey keeps the TTL of the revision that it replaces. After a conflict, the form keeps the user's value and shows the
+// current one, so that a second confirmation is about that value.
 func (v *visit) editKey(change natsbucket.Change) *errcode.Error {
-	if v.isPost() {
-		v.set(data{"Draft": v.draft()})
-		return v.putKey(change)
-	}
 	current, err := ask(v, request.GetKey{Bucket: change.Bucket, Key: change.Key})
-	if err != nil {
+	if !v.isPost() && err != nil {
 		return err
 	}
-	return v.show(data{"Draft": draftOf(current.Value()), "Revision": current.Revision})
+	v.set(data{"TTL": current.TTL})
+	if !v.isPost() {
+		return v.show(data{"Draft": draftOf(current.Value()), "Revision": current.Revision})
+	}
+	v.set(data{"Draft": v.draft()})
+	switch {
+	case err != nil && err.Code != errcode.UnknownKey:
+		return v.show(data{"Err": err})
+	case err != nil:
+		revision, err := v.unusedRevision(change)
+		if err != nil {
+			return v.show(data{"Err": err})
+		}
+		v.set(data{"Revision": revision, "IsGone": true})
+	case current.Revision != *change.Expected:
+		v.set(data{"Revision": current.Revision, "Current": current})
+	}
+	change.TTL = current.TTL
+	return v.putKey(change)
 }
 
 func (v *visit) draft() draft { return draft{v.r.PostForm.Get("format"), v.r.PostForm.Get("value")} }

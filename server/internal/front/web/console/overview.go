@@ -50,11 +50,19 @@ var checkPages = map[string]string{
 // findings shows the worst first. The parameter problems limits them to those for the overview.
 func (v *visit) findings() *errcode.Error {
 	var all []finding
+	forbidden := 0
+	seesCluster := offers{v.client}.SeeCluster()
 	for _, f := range v.client.Monitor().Doctor(v.r.Context()) {
+		page := checkPages[f.Check]
+		if !seesCluster && slices.ContainsFunc(sections, func(s section) bool { return s.Path == page && s.ofCluster }) {
+			page = ""
+		}
 		if f.Check == "groups" || f.Transaction != nil {
 			f.What = unescapeNames(f.What)
 		}
 		switch {
+		case f.IsForbidden:
+			forbidden++
 		case f.State == answer.FindingOK && v.r.Form.Has("problems"):
 		case f.State == answer.FindingOK:
 			all = append(all, finding{f, ""})
@@ -63,7 +71,7 @@ func (v *visit) findings() *errcode.Error {
 		case f.Group != "":
 			all = append(all, finding{f, groupPath(f.Group)})
 		default:
-			all = append(all, finding{f, checkPages[f.Check]})
+			all = append(all, finding{f, page})
 		}
 	}
 	severity := []string{answer.FindingOK, answer.FindingNote, answer.FindingWarn, answer.FindingFail}
@@ -72,5 +80,5 @@ func (v *visit) findings() *errcode.Error {
 	if v.r.Form.Has("problems") {
 		shown = min(shown, topMax)
 	}
-	return v.show(data{"Findings": all[:shown], "More": len(all) - shown})
+	return v.show(data{"Findings": all[:shown], "More": len(all) - shown, "IsPartial": forbidden > 0})
 }

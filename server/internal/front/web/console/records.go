@@ -2,6 +2,7 @@ package console
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,9 +27,15 @@ func parsePartition(text string) (*partition.ID, *errcode.Error) {
 	return new(partition.ID(id)), nil
 }
 
-// position turns "15m ago", and a time as the console shows it, into a position of the protocol.
+// groupedOffset matches an offset with the commas that the console prints, also after a partition.
+var groupedOffset = regexp.MustCompile(`^(\d+@)?\d{1,3}(,\d{3})+$`)
+
+// position turns "15m ago", and a time or an offset as the console shows it, into a position of the protocol.
 func position(text string) string {
 	text = strings.TrimSuffix(strings.TrimSpace(text), " ago")
+	if groupedOffset.MatchString(text) {
+		return strings.ReplaceAll(text, ",", "")
+	}
 	for _, layout := range []string{time.DateTime, "2006-01-02 15:04"} {
 		if at, err := time.Parse(layout, text); err == nil {
 			return at.Format(time.RFC3339Nano)
@@ -44,8 +51,15 @@ func (v *visit) address(topic, field string) (addr address.Address, at records.P
 	if id != nil {
 		addr.Partition = *id
 	}
-	if text := position(v.r.Form.Get(field)); text != "" && err == nil {
-		addr.Position, at, err = records.ParseFrom(text)
+	text := strings.TrimSpace(v.r.Form.Get(field))
+	text = position(strings.TrimPrefix(text, topic+"/")) // the full address of a record
+	if text == "" || err != nil {
+		return addr, nil, err
+	}
+	addr.Position, at, err = records.ParseFrom(text)
+	if err != nil && strings.Contains(text, "@") {
+		err = errcode.New(err.Code, fmt.Sprintf("%q is not the address of a record in this topic", errcode.Clip(text)),
+			"enter an offset, an address such as 0@17, or a time")
 	}
 	return addr, at, err
 }

@@ -132,19 +132,26 @@ func (c *console) askForLogin(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if v.isPost() {
-		v.set(data{"Page": "unsent form", "Fields": v.unsentFields()})
+		fields := v.unsentFields()
+		if c.responses.resend(w, r, fields) {
+			return
+		}
+		if fields.Get("password")+fields.Get("again")+fields.Get("current") != "" { // a page must not contain a password
+			fields = nil
+		}
+		v.set(data{"Page": "unsent form", "Fields": fields})
 	}
 	v.render(http.StatusUnauthorized, data{"Next": r.URL.RequestURI()})
 }
 
-// unsentFields returns the form of a refused request, which only the next page stores. It returns nil for a form with a password,
-// and for a form that needs more memory than a stranger may use.
+// unsentFields returns the form of a refused request, which only the next page stores. It returns nil for a form that
+// needs more memory than a stranger may use.
 func (v *visit) unsentFields() url.Values {
 	_ = http.NewResponseController(v.w).SetReadDeadline(time.Now().Add(5 * time.Second)) // a renewal may have used up the first deadline
 	text, err := io.ReadAll(io.LimitReader(v.r.Body, loginBytes))
 	rest, _ := io.CopyN(io.Discard, v.r.Body, v.formBytesMax()) // unread input would reset the connection
 	fields, _ := url.ParseQuery(string(text))                   // browsers send no malformed fields
-	if err != nil || rest > 0 || fields.Get("password")+fields.Get("again")+fields.Get("current") != "" {
+	if err != nil || rest > 0 {
 		return nil
 	}
 	return fields

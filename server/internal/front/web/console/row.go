@@ -39,6 +39,7 @@ type row struct {
 	MayEdit    bool
 	Removal    string // how a key of a bucket has ended with this record; may be empty
 	Cause      string // of a dead letter
+	IsRedriven bool   // it is a dead letter that its group has received again
 	group      string // of a dead letter
 	order      int64  // the largest timestamp so far in its partition
 }

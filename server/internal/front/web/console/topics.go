@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/natsbucket"
@@ -238,18 +239,45 @@ func (v *visit) create() *errcode.Error {
 	return v.finish(err, offers{v.client}.TopicPath(name)+"?done=create")
 }
 
-// alter shows the changes, and applies them when the user confirms.
-func (v *visit) alter(t topicRow) *errcode.Error {
-	changes, settings := edited(v.fields(t))
+// review returns what the page for a change of settings shows. It adds the settings that change as a consequence.
+func review(before setting.Topic, changes []field, now time.Time) data {
+	next := before
+	for _, f := range changes {
+		_ = next.Set(f.Key, f.Value) // the confirmation reports a bad value
+	}
 	changed := func(prefix string) bool {
 		return slices.ContainsFunc(changes, func(f field) bool { return strings.HasPrefix(f.Key, prefix) })
 	}
-	v.set(data{"Changes": changes, "Retains": changed("retention."), "Reorders": changed("partition"),
-		"Untiers": t.setting("tier") == "on" && changed("tier"),
-		"Compacts": changed("compact.") ||
-			slices.ContainsFunc(changes, func(f field) bool { return f.Key == "cleanup" && strings.Contains(f.Value, "compact") })})
+	was := before.Show()
+	will := next.Show()
+	rows := slices.Clone(changes)
+	for _, s := range topicsetting.All() {
+		value, isShown := was[s.Key]
+		if strings.HasPrefix(s.Key, "retention.") && isShown && value != will[s.Key] && !changed(s.Key) {
+			rows = append(rows, field{s, fmt.Sprint(will[s.Key]), fmt.Sprint(value)})
+		}
+	}
+	d := data{
+		"Changes": rows, "Retains": service.KeepsLess(&next, &before), "Reorders": changed("partition"),
+		"Untiers": before.Tier.IsOn && changed("tier"), "Compacts": next.CompactsMore(&before),
+	}
+	if service.IsLower(next.RetentionTime, before.RetentionTime) && !before.IsExact() {
+		d["StaysUntil"] = now.Add(next.RetentionTime).Add(max(next.RetentionTime/4, time.Minute)).UTC()
+	}
+	d["KeepsSegments"] = before.Tier.IsOn && service.IsLower(next.RetentionBytes+1, before.RetentionBytes+1)
+	return d
+}
+
+// alter shows the changes, and applies them when the user confirms.
+func (v *visit) alter(t topicRow) *errcode.Error {
+	changes, settings := edited(v.fields(t))
+	v.set(review(v.client.SettingsOf(t.Name), changes, time.Now()))
 	if !v.isPost() {
 		return v.show(nil)
+	}
+	if form := v.r.PostForm; form.Has("id") && form.Get("id") != t.ID {
+		return v.show(data{"Err": errcode.New(errcode.ExpectationFailed, "another topic has this name now",
+			"nothing was changed; check the new topic before you confirm again")})
 	}
 	for _, key := range []string{"accept_reorder", "accept_delete"} {
 		if v.r.PostForm.Has(key) {
@@ -258,12 +286,14 @@ func (v *visit) alter(t topicRow) *errcode.Error {
 	}
 	r, err := request.ParseAlterTopic(t.Name, settings)
 	if err == nil {
+		r.ID = t.ID
 		_, err = ask(v, r)
 	}
 	return v.finish(err, topicPath(t.Name)+"/settings?done=alter")
 }
 
 func (v *visit) delete(t topicRow) *errcode.Error {
+	v.set(data{"WaitingLetters": v.lettersIn(t.Name)})
 	if !v.isPost() {
 		return v.show(nil)
 	}

@@ -38,6 +38,9 @@ func (v *visit) user() *errcode.Error {
 	}
 	if v.isPost() {
 		failure = v.changeRules(name)
+		if failure == nil && v.addsUnmatchedRule() {
+			return v.finish(nil, "/users/"+url.PathEscape(name)+"?done=rules-unmatched")
+		}
 		if failure == nil {
 			return v.finish(nil, "/users/"+url.PathEscape(name)+"?done=rules")
 		}
@@ -56,6 +59,13 @@ func (v *visit) user() *errcode.Error {
 	}
 	l := paginate(v.r.Form, rules, func(r answer.Rule) string { return r.Action + " " + r.Resource }, nil)
 	return v.show(data{"Title": info.Name, "Info": info, "List": l, "Actions": actions, "Err": failure})
+}
+
+// addsUnmatchedRule reports whether the form adds a rule for topics that do not exist, which may be a typing error.
+func (v *visit) addsUnmatchedRule() bool {
+	pattern, isTopic := strings.CutPrefix(strings.TrimSpace(v.r.PostForm.Get("resource")), "topic:")
+	matches := func(topic string) bool { return access.NamesTopic(pattern, topic) }
+	return isTopic && !v.r.PostForm.Has("remove") && !slices.ContainsFunc(v.client.TopicNames(), matches)
 }
 
 func (v *visit) confirmRemoval(user string) *errcode.Error {
