@@ -21,7 +21,6 @@ type Alteration struct {
 	// Settings changes the settings in place, or returns why it cannot. nil: no change.
 	Settings    func(s *setting.Topic) *errcode.Error
 	seal        group.Seal     // ignored if the topic has another key
-	ID          string         // that the topic must have; empty: any
 	Partitioner string         // empty: no change
 	Partitions  int32          // 0: no change
 	Chosen      ChosenReplicas // of the new partitions
@@ -49,6 +48,17 @@ type Alteration struct {
 // not fail. A new plan is valid as soon as the metadata has it.
 func (b *Broker) AlterTopic(ctx context.Context, name string, a Alteration) error {
 	return b.alter(ctx, b.topics.Lookup, name, a)
+}
+
+// AlterTopicWithID works like AlterTopic, but takes a topic with another id for missing. An empty id accepts any topic.
+func (b *Broker) AlterTopicWithID(ctx context.Context, name, id string, a Alteration) error {
+	lookup := func(name []byte) *Topic {
+		if t := b.topics.Lookup(name); t != nil && (id == "" || t.Meta.ID == id) {
+			return t
+		}
+		return nil
+	}
+	return b.alter(ctx, lookup, name, a)
 }
 
 func (b *Broker) alter(ctx context.Context, lookup func([]byte) *Topic, name string, a Alteration) error {
@@ -82,7 +92,7 @@ func (b *Broker) alter(ctx context.Context, lookup func([]byte) *Topic, name str
 }
 
 func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alteration) error {
-	if t == nil || a.ID != "" && a.ID != t.Meta.ID {
+	if t == nil {
 		return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "TOPIC LIST lists the topics")
 	}
 	store, err := b.Metadata(ctx)

@@ -132,7 +132,8 @@ func (r *redrive) limitTo(preview string) *errcode.Error {
 	count, _, _ := strings.Cut(preview, "-")
 	n, err := strconv.Atoi(count)
 	if err != nil || n > len(r.scan.Letters) || r.preview(n) != preview {
-		return errcode.New(errcode.ExpectationFailed, "the group or its dead letters have changed since the preview", "nothing was redriven; check a new preview")
+		return errcode.New(errcode.ExpectationFailed, "the group or its dead letters have changed since the preview",
+			"nothing was redriven; check a new preview")
 	}
 	r.later = len(r.scan.Letters) - n
 	return nil

@@ -84,7 +84,8 @@ func (f *fixture) createWithLetters(letters ...storedLetter) {
 
 // redrive returns the number of redriven records.
 func (f *fixture) redrive(dryRun, mayRead bool) int64 {
-	result, fault := f.c.Redrive(f.Context(), request.Redrive{Name: groupName, DryRun: dryRun}, func(_, topic string) bool { return mayRead && topic == "failed" })
+	r := request.Redrive{Name: groupName, DryRun: dryRun}
+	result, fault := f.c.Redrive(f.Context(), r, func(_, topic string) bool { return mayRead && topic == "failed" })
 	f.must(fault)
 	f.settle()
 	return int64(result.Records)

@@ -86,7 +86,7 @@ func (c *Caller) checkSubjects(t *setting.Topic, recorded []string) *errcode.Err
 
 func (a topicAdmin) alterTopic(ctx context.Context, r request.AlterTopic) *errcode.Error {
 	change := broker.Alteration{
-		ID: r.ID, Partitions: r.Partitions, Partitioner: r.Partitioner,
+		Partitions: r.Partitions, Partitioner: r.Partitioner,
 		AcceptReorder: r.AcceptReorder, AcceptDelete: r.AcceptDelete, Stream: r.Stream,
 	}
 	var given []string
@@ -97,7 +97,7 @@ func (a topicAdmin) alterTopic(ctx context.Context, r request.AlterTopic) *errco
 	if len(r.Settings) > 0 {
 		change.Settings = a.checked(r.Name, given, func(t *setting.Topic) *errcode.Error { return r.Settings.Apply(t.Set) })
 	}
-	return a.concealCollision(metadataError(a.broker.AlterTopic(ctx, r.Name, change)), r.Name)
+	return a.concealCollision(metadataError(a.broker.AlterTopicWithID(ctx, r.Name, r.ID, change)), r.Name)
 }
 
 // checked adds the checks of their result to a change of a topic's settings. No default replaces the given keys.

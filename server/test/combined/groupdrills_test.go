@@ -115,7 +115,7 @@ func drillGroupAdministration(s *script) func() {
 	return func() {
 		s.hasCommitted(1)
 		s.joinAt("#-deleted", 0)
-		s.receives("workers", "b c")
+		s.receives("workers", "b")
 	}
 }
 

@@ -260,7 +260,7 @@ var rows = []row{
 	{"/groups/clerks", "describe group:clerks", "Members"}, {"/groups/clerks/settings", "describe group:clerks", "start"},
 	{"/groups/orders:failing/letters", "describe group:orders:failing; consume topic:mine", "200"},
 	{"/groups/orders:failing/redrive", "alter group:orders:failing; consume topic:orders", "200"},
-	{"POST /groups/orders:failing/redrive", "alter group:orders:failing; consume topic:orders", "dead letters again"},
+	{"POST /groups/orders:failing/redrive", "alter group:orders:failing; consume topic:orders", "nothing was redriven"},
 	{"/groups/clerks/seek?topic=orders&to=0", "alter group:clerks; consume topic:orders", "Reset offsets"},
 	{"/groups/clerks/seek?topic=orders&to=+", "alter group:clerks", "has no position"},
 	{"POST /groups/clerks/seek topic=orders&to=0&move=orders/0@0&force=on", "alter group:clerks; consume topic:orders", "were reset"},

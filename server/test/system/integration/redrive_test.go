@@ -25,7 +25,7 @@ func TestRedriveDeliversFailedRecordsOnce(t *testing.T) {
 			scenario.StartWorker(t, nc, true)
 			scenario.PublishNumbers(t, nc, "jobs", 0, 10)
 			scenario.AwaitJobsInfo(t, s, `"given_up":5`, `"lag":0`)
-			redrive(" dry_run=true", `"dry_run":true,"records":5,"deleted":0`)
+			redrive(" dry_run=true", `"dry_run":true,"records":5,"deleted":0,"preview":"5-…","oldest":[…]`)
 			nc.Close()
 			scenario.AwaitJobsInfo(t, s, `"members":0`)
 			redrive("", `"dry_run":false,"records":5,"deleted":0`)
