@@ -23,6 +23,9 @@ const (
 // shrinkPauses grow while shrinking does not help, because each attempt blocks the members for a moment.
 var shrinkPauses = backoff.Backoff{Min: 2 * time.Second, Max: 10 * time.Minute}
 
+// handoverPauses grow while a voter with a slow disk keeps leading, because each handover interrupts the commits.
+var handoverPauses = backoff.Backoff{Min: time.Second, Max: 30 * time.Second}
+
 // action is a kind of membership change.
 type action string
 
@@ -76,9 +79,10 @@ func (v view) changes(members []membership, removed []int32) (all []change) {
 	return all
 }
 
-// leaveSlowDisk returns a handover if the leader's disk is slow, because every commit waits for that disk.
+// leaveSlowDisk returns a handover if the leader's disk is slow, because every commit waits for that disk. If the
+// majority needs this voter, commits wait for it under any leader, and an election would only interrupt them.
 func (v view) leaveSlowDisk(roster metadata.Roster) []change {
-	if !slices.Contains(roster.Slow, v.self.Broker) {
+	if !slices.Contains(roster.Slow, v.self.Broker) || !metadata.CountVotes(v.voters(), v.self.Broker).KeepsMajority() {
 		return nil
 	}
 	unfit := slices.Concat(roster.Slow, roster.Removed)
@@ -109,14 +113,23 @@ func (c change) apply(ctx context.Context, conn *grpc.ClientConn) (err error) {
 func (n *node) lead(ctx context.Context, stepped wake.Signal) {
 	var shrinks int // since the databases were last small enough
 	var shrinkAt time.Time
+	var handovers int // since this broker's disk was last fast
+	var handoverAt time.Time
 	for stepped.Wait(ctx, nil) {
 		v := n.mesh.view()
 		m := n.members.current.Load()
 		leads := m != nil && v.self.Health.Leader && v.self.Health.HasMajority
 		roster, _ := n.admission(v.self.Target)
 		changes := v.changes(v.self.Health.Members, roster.Removed)
-		if len(changes) == 0 {
+		if !slices.Contains(roster.Slow, v.self.Broker) {
+			handovers = 0
+		}
+		if leads && len(changes) == 0 && time.Now().After(handoverAt) {
 			changes = v.leaveSlowDisk(roster)
+			if len(changes) > 0 {
+				handovers++
+				handoverAt = time.Now().Add(handoverPauses.Pause(handovers))
+			}
 		}
 		if leads && len(changes) > 0 {
 			n.changeMembers(ctx, v, changes)

@@ -153,7 +153,8 @@ func TestLeaderWithASlowDiskHandsOver(t *testing.T) {
 	check(t, formed, with(metadata.Roster{Slow: []int32{2}}), []row{{"a follower is slow", func(*view) {}, "[]"}})
 	check(t, formed, with(metadata.Roster{Slow: []int32{1}}), []row{
 		{"the leader is slow", func(*view) {}, "[{hand over to {2 2-b false}}]"},
-		{"the next member learns", func(v *view) { v.all[0].Health.Members[1].Learner = true }, "[{hand over to {3 3-c false}}]"},
+		{"the next member learns", func(v *view) { v.all[0].Health.Members[1].Learner = true }, "[]"},
+		{"the majority needs the slow voter", disconnectLast, "[]"},
 	})
 	check(t, formed, with(metadata.Roster{Slow: []int32{1, 2}}), []row{
 		{"the next member is slow too", func(*view) {}, "[{hand over to {3 3-c false}}]"},
