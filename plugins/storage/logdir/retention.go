@@ -183,7 +183,7 @@ func (l *Log) Trim(ctx context.Context, to record.Offset) (record.Offset, error)
 	if l.opt.BeforeTrim != nil {
 		l.opt.BeforeTrim(ctx, to)
 	}
-	if ctx.Err() != nil { // a call that fails for this reason would replace the plugin
+	if ctx.Err() != nil {
 		return 0, context.Cause(ctx)
 	}
 	// After an error, Trim still raises the log start. RollAged and Expire free the space later.
@@ -193,7 +193,8 @@ func (l *Log) Trim(ctx context.Context, to record.Offset) (record.Offset, error)
 	var done storage.Trimmed
 	err := l.callPlugin(ctx, func(p *Plugin) error {
 		var err error
-		done, err = p.Store.Trim(ctx, storage.TrimRequest{Partition: l.part, Instance: l.dir.instance, LogStart: to})
+		request := storage.TrimRequest{Partition: l.part, Instance: l.dir.instance, LogStart: to}
+		done, err = p.Store.Trim(context.WithoutCancel(ctx), request) // an abandoned call would end the plugin's process
 		switch {
 		case err == nil:
 			l.use.isStartUnsure.Store(false)

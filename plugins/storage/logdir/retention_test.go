@@ -351,3 +351,45 @@ func TestRollAgedWaitsForAConcurrentExpire(t *testing.T) {
 		}
 	})
 }
+
+// slowStore is a store whose rolls and trims outlast the context of their caller.
+type slowStore struct {
+	*filelog.Store
+	giveUp context.CancelFunc
+}
+
+func (s slowStore) Roll(ctx context.Context, r storage.RollRequest) (storage.Lease, error) {
+	s.giveUp()
+	if ctx.Err() != nil {
+		return storage.Lease{}, storage.ErrNoAnswer
+	}
+	return s.Store.Roll(ctx, r)
+}
+
+func (s slowStore) Trim(ctx context.Context, r storage.TrimRequest) (storage.Trimmed, error) {
+	s.giveUp()
+	if ctx.Err() != nil {
+		return storage.Trimmed{}, storage.ErrNoAnswer
+	}
+	return s.Store.Trim(ctx, r)
+}
+
+func TestCallerThatGivesUpDoesNotEndThePlugin(t *testing.T) {
+	for name, to := range map[string]record.Offset{"trim": 1, "roll": 2} {
+		t.Run(name, func(t *testing.T) {
+			b := newBench(t)
+			l := b.open(true, 1<<20)
+			mustAdd(t, l, "v0")
+			mustAdd(t, l, "v1")
+			ctx, giveUp := context.WithCancel(t.Context())
+			defer giveUp()
+			plugin := &logdir.Plugin{Store: slowStore{b.freshStore(), giveUp}, Kill: func(why error) { t.Errorf("killed: %v", why) }}
+			if err := b.dir.Attach(t.Context(), plugin); err != nil {
+				t.Fatal(err)
+			}
+			if start, err := l.Trim(ctx, to); err != nil || start != to {
+				t.Errorf("trim: %d, %v", start, err)
+			}
+		})
+	}
+}

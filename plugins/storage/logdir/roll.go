@@ -56,7 +56,7 @@ func (l *Log) roll(ctx, wait context.Context) error {
 		release := l.dir.transit()
 		defer release()
 		failpoint.Hit("core.roll.asking")
-		lease, err := p.Store.Roll(ctx, req)
+		lease, err := p.Store.Roll(context.WithoutCancel(ctx), req) // an abandoned call would end the plugin's process
 		failpoint.Hit("core.roll.answered")
 		if err != nil {
 			return l.callFailed(ctx, p, fmt.Errorf("roll %s: %w", l.part, err))

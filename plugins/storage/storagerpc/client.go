@@ -2,6 +2,7 @@ package storagerpc
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -62,11 +63,20 @@ func NewProcessClient(cc grpc.ClientConnInterface, sock *Socket, pid func() int)
 	return &client{rpc: storagepb.NewStorageClient(cc), sock: sock, deadlineOf: deadlineOf, pid: pid}
 }
 
-// NewPacedClient is NewProcessClient with deadlines that suit the speed of the machine. For each call, limit receives the
-// usual time limit, and returns the limit to use. host.Instance.Limit is such a function.
-func NewPacedClient(cc grpc.ClientConnInterface, sock *Socket, pid func() int, limit func(usual time.Duration) time.Duration) storage.Plugin {
-	paced := func(method string) time.Duration { return limit(deadlineOf(method)) }
-	return &client{rpc: storagepb.NewStorageClient(cc), sock: sock, deadlineOf: paced, pid: pid}
+// Pace adapts the deadlines of a plugin's process to the speed of its machine.
+type Pace struct {
+	PID func() int
+	// Limit receives the usual time limit of a call, and returns the limit to use. host.Instance.Limit is such a function.
+	Limit func(usual time.Duration) time.Duration
+	// SyncDisk makes a small durable write to the plugin's disk. A call that exceeds its limit still gets the time of
+	// several such writes. It may be nil.
+	SyncDisk func() error
+}
+
+// NewPacedClient is NewProcessClient with deadlines that suit the speed of the machine and of its disk.
+func NewPacedClient(cc grpc.ClientConnInterface, sock *Socket, pace Pace) storage.Plugin {
+	paced := func(method string) time.Duration { return pace.Limit(deadlineOf(method)) }
+	return &client{rpc: storagepb.NewStorageClient(cc), sock: sock, deadlineOf: paced, pid: pace.PID, disk: diskClock{sync: pace.SyncDisk}}
 }
 
 // withDeadline limits a call.
@@ -74,7 +84,18 @@ func (c *client) withDeadline(ctx context.Context, method string) (context.Conte
 	if c.pid == nil {
 		return context.WithTimeout(ctx, c.deadlineOf(method))
 	}
-	return fairtimeout.WithTimeout(ctx, c.pid, c.deadlineOf(method), context.DeadlineExceeded)
+	ctx, cancel := context.WithCancelCause(ctx)
+	var waiter sync.WaitGroup
+	waiter.Go(func() {
+		if fairtimeout.Wait(ctx.Done(), c.pid, c.deadlineOf(method)) {
+			c.disk.awaitSyncs(ctx)
+			cancel(context.DeadlineExceeded)
+		}
+	})
+	return ctx, func() {
+		cancel(nil)
+		waiter.Wait()
+	}
 }
 
 type client struct {
@@ -82,6 +103,7 @@ type client struct {
 	rpc        storagepb.StorageClient
 	sock       *Socket
 	deadlineOf func(method string) time.Duration
+	disk       diskClock
 }
 
 var _ storage.Plugin = (*client)(nil)

@@ -8,6 +8,7 @@ import (
 	"math"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -270,7 +271,7 @@ func TestCallsEndAtTheirOwnDeadline(t *testing.T) {
 }
 
 func TestPacedClientUsesTheGivenLimit(t *testing.T) {
-	c := NewPacedClient(nil, nil, nil, func(usual time.Duration) time.Duration { return 3 * usual }).(*client)
+	c := NewPacedClient(nil, nil, Pace{Limit: func(usual time.Duration) time.Duration { return 3 * usual }}).(*client)
 	if got := c.deadlineOf(methodDescribe); got != 3*deadlineOf(methodDescribe) {
 		t.Errorf("the limit is %v", got)
 	}
@@ -286,5 +287,33 @@ func TestDeadlinesAreFinite(t *testing.T) {
 		if d := deadlineOf(m); d < 30*time.Second || d > time.Minute {
 			t.Errorf("%s may take %v", m, d)
 		}
+	}
+}
+
+func TestLateCallWaitsOnlyForASlowDisk(t *testing.T) {
+	for name, row := range map[string]struct {
+		sync, call time.Duration
+		isLate     bool
+	}{
+		"hanging plugin": {time.Millisecond, 6 * time.Second, true},
+		"slow disk":      {3 * time.Second, time.Minute, false},
+		"hanging disk":   {time.Hour, 3 * time.Minute, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			syncDisk := func() error {
+				select {
+				case <-time.After(row.sync):
+				case <-t.Context().Done():
+				}
+				return nil
+			}
+			c := &client{pid: func() int { return -1 }, deadlineOf: deadlineOf, disk: diskClock{sync: syncDisk}}
+			ctx, cancel := c.withDeadline(t.Context(), methodTrim)
+			defer cancel()
+			<-time.After(row.call)
+			if isLate := errors.Is(context.Cause(ctx), context.DeadlineExceeded); isLate != row.isLate {
+				t.Errorf("%s: late: %v", name, isLate)
+			}
+		})
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -21,7 +22,14 @@ func (c *client) Open(ctx context.Context, r storage.OpenRequest) (storage.Opene
 	patience := c.deadlineOf(methodOpen)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	timer := time.AfterFunc(patience, func() { cancel(errNoProgress) })
+	var reports atomic.Int64 // of progress
+	timer := time.AfterFunc(patience, func() {
+		before := reports.Load()
+		c.disk.awaitSyncs(ctx)
+		if reports.Load() == before {
+			cancel(errNoProgress)
+		}
+	})
 	defer timer.Stop()
 	number := c.sock.beginCall()
 	defer c.sock.endCall(number)
@@ -33,7 +41,10 @@ func (c *client) Open(ctx context.Context, r storage.OpenRequest) (storage.Opene
 	if err != nil {
 		return storage.Opened{}, fromStatus(ctx, methodOpen, err)
 	}
-	a, err := awaitOpened(ctx, stream, func() { timer.Reset(patience) })
+	a, err := awaitOpened(ctx, stream, func() {
+		reports.Add(1)
+		timer.Reset(patience)
+	})
 	if err != nil {
 		return storage.Opened{}, err
 	}

@@ -6,8 +6,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	storagepb "github.com/trunkline-mq/trunkline/protocol/pluginpb/storage/v1"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -30,8 +32,23 @@ func (s *server) sendFile(f storage.File) (uint64, error) {
 		return 0, nil
 	}
 	id, err := s.sock.send(f)
-	_ = f.Close() // the receiver has its own descriptor, and nothing was written through this one
+	closeSent(f, sys.Portable)
 	return id, err
+}
+
+// transitTime is how long the core may need to receive a descriptor. It always reads its socket.
+const transitTime = time.Second
+
+// closeSent closes a file after it was sent. With collectsSockets, a socket stays open for transitTime, because macOS
+// shuts down a socket to which only a message refers.
+func closeSent(f storage.File, collectsSockets bool) {
+	closeFile := func() { _ = f.Close() } // nothing was written through this descriptor
+	var info unix.Stat_t
+	if collectsSockets && unix.Fstat(int(f.Fd()), &info) == nil && info.Mode&unix.S_IFMT == unix.S_IFSOCK {
+		time.AfterFunc(transitTime, closeFile)
+		return
+	}
+	closeFile()
 }
 
 func (s *server) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*storagepb.DescribeResponse, error) {

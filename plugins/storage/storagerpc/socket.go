@@ -153,11 +153,20 @@ func (s *Socket) send(f storage.File) (uint64, error) {
 }
 
 // drain receives until the socket ends.
-func (s *Socket) drain() {
+func (s *Socket) drain() { s.receiveAll(s.conn.ReadMsgUnix) }
+
+func (s *Socket) receiveAll(read func(message, control []byte) (n, controlN, flags int, _ *net.UnixAddr, _ error)) {
 	message := make([]byte, messageBytes+1) // one extra byte, to detect longer messages
 	control := make([]byte, unix.CmsgSpace(4*roomDescriptors))
 	for {
-		n, controlN, flags, _, err := s.conn.ReadMsgUnix(message, control)
+		n, controlN, flags, _, err := read(message, control)
+		// Without a free descriptor, macOS drops the one that was sent and fails. The next read returns the message.
+		if errors.Is(err, unix.EMSGSIZE) || errors.Is(err, unix.EMFILE) {
+			n, controlN, flags, _, err = read(message, control)
+			if controlN == 0 {
+				flags |= unix.MSG_CTRUNC
+			}
+		}
 		if err != nil {
 			s.mu.Lock()
 			s.failLocked(fmt.Errorf("%w: lend socket: %w", ErrUnavailable, err))

@@ -5,11 +5,15 @@ import (
 	"encoding/binary"
 	"errors"
 	"io/fs"
+	"net"
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/trunkline-mq/trunkline/internal/sys"
 )
 
 // plant sends what a plugin must not send.
@@ -285,3 +289,36 @@ type noDescriptor struct{}
 
 func (noDescriptor) Fd() uintptr  { return ^uintptr(0) }
 func (noDescriptor) Close() error { return nil }
+
+func TestReceiveSurvivesTheErrorOfMacOSForALackOfDescriptors(t *testing.T) {
+	s := &Socket{trusts: true, wake: make(chan struct{}), arrived: make(map[uint64]arrival)}
+	results := []error{unix.EMSGSIZE, nil, net.ErrClosed}
+	s.receiveAll(func(message, _ []byte) (n, controlN, flags int, _ *net.UnixAddr, err error) {
+		err = results[0]
+		results = results[1:]
+		binary.BigEndian.PutUint64(message, 7)
+		return messageBytes, 0, 0, nil, err
+	})
+	if _, err := s.await(t.Context(), 7); !errors.Is(err, ErrDescriptorLost) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestSentSocketStaysOpenWhileMacOSCouldCollectIt(t *testing.T) {
+	fds, err := sys.SocketPair(unix.SOCK_STREAM)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer closeAll(fds[1:])
+	synctest.Test(t, func(t *testing.T) {
+		sent := &received{fd: fds[0]}
+		closeSent(sent, true)
+		if sent.closed.Load() {
+			t.Error("it was closed at once")
+		}
+		<-time.After(2 * transitTime)
+		if !sent.closed.Load() {
+			t.Error("it was never closed")
+		}
+	})
+}

@@ -431,7 +431,8 @@ func (l *Log) Trim(ctx context.Context, to record.Offset) (record.Offset, error)
 	var done storage.Trimmed
 	err := l.call(ctx, func(up *instance) error {
 		var err error
-		done, err = up.client.Trim(ctx, storage.TrimRequest{Partition: l.part, Instance: l.dir.instance, LogStart: to})
+		request := storage.TrimRequest{Partition: l.part, Instance: l.dir.instance, LogStart: to}
+		done, err = up.client.Trim(context.WithoutCancel(ctx), request) // an abandoned call would end the plugin's process
 		if err != nil && !storage.IsAnswer(err) {
 			l.dir.replace(up, err)
 		}

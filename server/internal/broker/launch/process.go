@@ -130,6 +130,11 @@ func (c *child) inheritedFiles() ([]*os.File, error) {
 	return []*os.File{theirs, lock}, nil
 }
 
+func (c *child) syncDisk() error {
+	_, err := c.data.TimeSync()
+	return err
+}
+
 func (c *child) closeSocket() {
 	if c.socket != nil {
 		_ = c.socket.Close() // its process has ended, or is ending
@@ -141,7 +146,7 @@ func (c *child) up(ctx context.Context, process *host.Instance) error {
 	inst := &Instance{Executable: process.Executable(), SocketDir: process.SocketDir(), StartTime: process.StartTime(), PID: process.PID, Kill: process.Kill}
 	switch conn := process.Conn(); c.spec.Kind {
 	case KindStorage:
-		inst.Storage = storagerpc.NewPacedClient(conn, c.socket, process.PID, process.Limit)
+		inst.Storage = storagerpc.NewPacedClient(conn, c.socket, storagerpc.Pace{PID: process.PID, Limit: process.Limit, SyncDisk: c.syncDisk})
 	case KindMetadata:
 		// The first calls need no longer limit, because they are repeated, and their errors explain what the start waits for.
 		timeout := fairtimeout.Stretch(metadatarpc.CallTimeout, inst.StartTime)
