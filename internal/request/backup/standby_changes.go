@@ -102,6 +102,8 @@ type Handover struct {
 	Epochs       []int32         `json:"epochs"` // see Log.Epoch
 	SourceEpochs []int32         `json:"source_epochs"`
 	Milli        int64           `json:"ms"`
+	// Settings is a digest of the source's settings when they were last copied. Versions before 0.8.0 leave it out.
+	Settings string `json:"settings,omitempty"`
 }
 
 // ChangedLog is a log with the fields that BACKUP LOG sets.

@@ -78,6 +78,10 @@ func (ms Mirrors) Copies(ctx context.Context, name string) ([]mirroring.Copy, er
 func (ms Mirrors) describe(ctx context.Context, t *Topic) (c mirroring.Copy, err error) {
 	c = mirroring.Copy{Name: t.Meta.Name, ID: t.Meta.ID, Partitions: t.Meta.Partitions, Exact: t.Set.Stream.Exact, State: t.Meta.Mirror}
 	c.IsTiered = t.Set.Tier.IsOn
+	for id := range partition.ID(t.Meta.Partitions) {
+		epoch, _ := t.TruncationEpoch(id) // the sum changes when the epoch becomes known
+		c.Truncations += int64(epoch)
+	}
 	c.WriteBytes, c.WriteOffsets, err = ms.restores.writeLimits(ctx, t)
 	return c, err
 }

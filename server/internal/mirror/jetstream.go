@@ -145,6 +145,12 @@ func (js *jetStreamSource) list(ctx context.Context, api string) (all listing, _
 		all.Consumers = append(all.Consumers, page.Consumers...)
 		all.Missing = append(all.Missing, page.Missing...)
 		n := len(page.Streams) + len(page.Consumers) + len(page.Missing)
+		for _, info := range page.Streams { // an offline stream is in both lists
+			var config struct{ Name string }
+			if json.Unmarshal(info.Config, &config) == nil && slices.Contains(page.Missing, config.Name) {
+				n--
+			}
+		}
 		offset += n
 		if n == 0 || offset >= page.Total {
 			return all, nil

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// tailPause is the time after which the end of an idle copy is read again, because an unclean election can shorten it.
+	// tailPause is the time after which the end of an idle copy is read again, in case the server has reported no loss.
 	tailPause = time.Minute
 	// A partition that cannot be opened delays the other partitions for at most this share of the time.
 	retryShare = 4
@@ -30,6 +30,7 @@ type CopiedLog struct {
 	located    time.Time     // when the server last returned the end
 	ownStart   record.Offset // the start of the copy at that time
 	isTailDue  bool          // the start may have moved since
+	hasShrunk  bool          // the end has moved back, so the next check replaces this value
 	Trimmed    record.Offset // the copy has no records below it
 	IsVerified bool          // the source continues the copy in the leader epoch
 	epoch      int32
@@ -115,6 +116,10 @@ func (l *CopiedLog) open(ctx context.Context, from Source) {
 func (l *CopiedLog) readTail(ctx context.Context) (tail mirroring.Tail, _ error) {
 	if err := l.Topic.Target.Step(ctx, mirroring.StepTail, l.Place(), &tail); err != nil {
 		return tail, err
+	}
+	if tail.End < l.End {
+		l.hasShrunk = true
+		l.Tombstones.rewind(time.UnixMilli(tail.Time))
 	}
 	l.End = tail.End
 	l.ownStart = tail.Start

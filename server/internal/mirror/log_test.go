@@ -83,3 +83,38 @@ func TestFollowStartDeletesOnlyWhatTheSourceHasDeleted(t *testing.T) {
 		mirrortest.Expect(t, "end", l.End, row.end)
 	})
 }
+
+func TestCheckForgetsWhatItKnewAboutATruncatedCopy(t *testing.T) {
+	type row struct {
+		truncations int64
+		end         record.Offset
+		isKept      bool
+	}
+	mirrortest.RunRows(t, map[string]row{
+		"no loss":                   {0, 5, true},
+		"election":                  {3, 2, false},
+		"election at the same end":  {3, 5, false},
+		"shorter without elections": {0, 2, false},
+	}, func(t *testing.T, row row) {
+		l, server := newCopy(SourceLog{Start: 1, End: 5}, 5)
+		copied := l.Topic
+		l.Trimmed = 1
+		l.Tombstones.Synced = copied.Checked
+		copied.deletions.applied = 7
+		server.Tail.End = row.end
+		if row.truncations == 0 {
+			l.isTailDue = true
+			l.open(t.Context(), new(fakeSource))
+		}
+		local := copied.Local
+		local.Truncations = row.truncations
+		copied.BeginCheck(local, copied.Source, copied.Checked)
+		next := copied.Logs[0]
+		next.open(t.Context(), new(fakeSource))
+		mirrortest.Expect(t, "end", next.End, row.end)
+		mirrortest.Expect(t, "same log", next == l, row.isKept)
+		mirrortest.Expect(t, "counts as trimmed", next.Trimmed == 1, row.isKept)
+		mirrortest.Expect(t, "has the deletions", copied.deletions.applied == 7, row.isKept)
+		mirrortest.Expect(t, "needs earlier tombstones", next.Tombstones.Synced.Before(copied.Checked), row.end < 5)
+	})
+}

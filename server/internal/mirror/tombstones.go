@@ -45,6 +45,14 @@ func (ts *Tombstones) advance(end record.Offset, source *SourceLog, checked time
 	ts.goal = now
 }
 
+// rewind notes that the copy has lost the records after one with this timestamp, and needs their tombstones again.
+func (ts *Tombstones) rewind(last time.Time) {
+	ts.goal = checkpoint{}
+	if last.Before(ts.Synced) {
+		ts.Synced = last
+	}
+}
+
 // acceptGap reports whether the copy can continue although the source lacks an offset.
 func (ts *Tombstones) acceptGap(off record.Offset, kept time.Duration, now time.Time) bool {
 	if now.Sub(ts.Synced) <= kept {

@@ -56,6 +56,8 @@ type Topic struct {
 	overtaken  int64 // offsets that the source has lost while it was read, until the next check stores them
 	wasTiered  bool  // an earlier check has found the copy tiered
 
+	truncations int64 // Local.Truncations at the beginning of the last check
+
 	// These are the results of the present check.
 	Err             error
 	IsMissing       bool          // the source lacks the topic, and has no record of its deletion
@@ -74,6 +76,10 @@ func (t *Topic) BeginCheck(local mirroring.Copy, source *SourceTopic, begin time
 	if t.Source == nil || source == nil || !slices.Equal(t.Source.ends(), source.ends()) {
 		t.grown = time.Now()
 	}
+	if local.Truncations != t.truncations || slices.ContainsFunc(t.Logs, func(l *CopiedLog) bool { return l.hasShrunk }) {
+		t.forgetCopy()
+	}
+	t.truncations = local.Truncations
 	if t.Err != nil { // the source may have restarted meanwhile
 		for _, l := range t.Logs {
 			l.IsVerified = false
@@ -95,6 +101,15 @@ func (t *Topic) BeginCheck(local mirroring.Copy, source *SourceTopic, begin time
 	t.Groups = nil
 	t.Warnings = nil
 	t.notes = nil
+}
+
+// forgetCopy drops what the mirror remembers about the contents of a copy that has lost records or deletions. The logs
+// are replaced, so that the sources drop what they remember about them too.
+func (t *Topic) forgetCopy() {
+	t.deletions = deletions{}
+	for id, l := range t.Logs {
+		t.Logs[id] = &CopiedLog{Topic: t, ID: l.ID, End: l.End, Tombstones: Tombstones{Synced: l.Tombstones.Synced, inDoubt: l.Tombstones.inDoubt}}
+	}
 }
 
 // WhyTooShort describes the records at the start of the source that the copy lacks, or returns "". A log cannot grow at its

@@ -50,7 +50,7 @@ func TestPrepareCreatesCopyWithTheIdentityOfItsSource(t *testing.T) {
 	c.prepare(t.Context(), "m")
 	mirrortest.Expect(t, "state", c.Local.State, mirroring.State{
 		Mirror: "m", Source: "source", Starts: offsets{2}, Epochs: []int32{7}, SyncedMilli: 99,
-		Partitioner: partition.KindMurmur2, Config: server.Topic.State.Config,
+		Partitioner: partition.KindMurmur2, Digests: mirroring.Digests{Config: server.Topic.State.Config},
 	})
 	mirrortest.Expect(t, "synced", c.Logs[0].Tombstones.Synced.UnixMilli(), 99)
 	c.Source.Settings.RetentionTime = time.Hour

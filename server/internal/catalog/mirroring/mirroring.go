@@ -51,8 +51,7 @@ type State struct {
 	Cluster string `json:"cluster,omitempty"`
 	// Address is where a stream with that id was last found, as configured and without credentials.
 	Address string `json:"address,omitempty"`
-	// Config is a digest of the source's settings that were last applied.
-	Config string `json:"config,omitempty"`
+	Digests
 	// Partitioner is the last partitioner that the mirror has chosen. An operator may have replaced it.
 	Partitioner string `json:"partitioner,omitempty"`
 	// OddKeys is set if no known partitioner explains the partitions of the source's keys.
@@ -81,6 +80,14 @@ type State struct {
 	OwnStarts []record.Offset `json:"own_starts,omitempty"`
 	// Differences says why the topic of a former primary is Stopped.
 	Differences []answer.PartitionDifference `json:"differences,omitempty"`
+}
+
+// Digests identify what was last applied to a copy.
+type Digests struct {
+	// Config covers the source's settings and all other details, in the form that the copy has.
+	Config string `json:"config,omitempty"`
+	// Settings is backup.Handover.Settings. It is empty without a State.Cluster.
+	Settings string `json:"settings,omitempty"`
 }
 
 // Deletion is what a standby stores about the deletion of a source topic.
@@ -122,6 +129,7 @@ func (s *State) Describe() backup.Copy {
 	d := backup.Copy{Mirror: s.Mirror, Cluster: s.Cluster, IsReadOnly: s.IsReadOnly(), IsKept: s.IsKept()}
 	if s.OwnEpochs != nil && s.Stopped == "" {
 		d.Handover = &backup.Handover{Source: s.Source, Starts: s.OwnStarts, Ends: s.Ends, Epochs: s.OwnEpochs, SourceEpochs: s.Epochs, Milli: s.SyncedMilli}
+		d.Handover.Settings = s.Settings
 	}
 	return d
 }
@@ -153,6 +161,8 @@ type Copy struct {
 	Exact      setting.Exactness `json:"exact,omitempty"`
 	IsTiered   bool              `json:"tiered,omitempty"`
 	State      State             `json:"state"`
+	// Truncations is the sum of the epochs in which the partitions have last lost records, so each loss changes it.
+	Truncations int64 `json:"truncations,omitempty"`
 	// See backup.RestoreProgress.
 	WriteBytes   int64 `json:"write_bytes"`
 	WriteOffsets int64 `json:"write_offsets"`

@@ -37,6 +37,9 @@ type followedGroup struct {
 type sentGroup struct {
 	digest      [sha256.Size]byte
 	isConfirmed bool
+	// stored is the digest that the local group has with this state, if that differs; zero until the state was sent twice.
+	// Any other local state shows that this cluster has lost or changed the group.
+	stored [sha256.Size]byte
 }
 
 // selectedName returns a name of the group that the option groups selects, or "". As for the other sources, that can be the
@@ -235,10 +238,20 @@ func (s *standby) sendGroup(ctx context.Context, g *followedGroup, topics map[st
 		}
 		local = nil
 	}
-	next := sentGroup{digestOf(g.ChangedGroup), s.source.IsConfirmed}
-	isSent := next.digest == g.sent.digest && (g.sent.isConfirmed || !next.isConfirmed)
-	if local != nil && (isSent || next.digest == digestOf(*local)) {
-		return nil
+	next := sentGroup{digest: digestOf(g.ChangedGroup), isConfirmed: s.source.IsConfirmed}
+	if local != nil {
+		stored := digestOf(*local)
+		isSent := next.digest == g.sent.digest && (g.sent.isConfirmed || !next.isConfirmed)
+		if stored == next.digest {
+			g.sent = sentGroup{}
+			return nil
+		}
+		if isSent && stored == g.sent.stored {
+			return nil
+		}
+		if isSent {
+			next.stored = stored
+		}
 	}
 	g.sent = sentGroup{}
 	err := s.target.Step(ctx, mirroring.StepReplace, g.Replacement, nil)

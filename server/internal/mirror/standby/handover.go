@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
@@ -58,6 +59,7 @@ func (s *standby) compareWithPrimary(ctx context.Context) error {
 	all := s.pairTopics()
 	s.compareLogs(ctx, all, isRejoining)
 	mirror.Each(all, func(c *comparison) {
+		c.compareSettings()
 		if isRejoining && errors.Join(c.errs...) == nil {
 			c.errs[0] = s.adopt(ctx, c)
 		}
@@ -185,6 +187,28 @@ func (c *comparison) compareLog(id partition.ID) answer.PartitionDifference {
 		d.Cause = "the former primary has got further records, and has deleted them"
 	}
 	return d
+}
+
+// compareSettings adds a difference if the former primary has changed settings that were never copied, because a copy
+// would lose them.
+func (c *comparison) compareSettings() {
+	if c.handover.Settings == "" || len(c.differences) == 0 || c.differences[0].Cause != "" {
+		return
+	}
+	own, source := c.own.copiedSettings(), c.source.copiedSettings()
+	if settingsDigest(own) == c.handover.Settings {
+		return
+	}
+	var changed []string
+	keys := slices.AppendSeq(slices.Collect(maps.Keys(own)), maps.Keys(source))
+	for _, key := range keys {
+		if own[key] != source[key] {
+			changed = append(changed, key+"="+errcode.Clip(own[key]))
+		}
+	}
+	if changed != nil {
+		c.differences[0].Cause = "the former primary has changed the topic's settings since they were last copied, and only it has " + mirror.ListNames(changed)
+	}
 }
 
 // keptEnd returns the offset below which a log has lost no records since an epoch.

@@ -3,6 +3,7 @@ package standby
 import (
 	"encoding/json"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -347,4 +348,51 @@ func TestCheckThatSkipsTheGroupsKeepsTheTimeOfTheirCopy(t *testing.T) {
 func TestTroubledBrokerIsTriedLast(t *testing.T) {
 	mirrortest.Expect(t, "the addresses", orderAddresses([]string{"a"}, []string{"b", "a", "c"}, ""), "[a b c]")
 	mirrortest.Expect(t, "the addresses", orderAddresses([]string{"a"}, []string{"b", "a", "c"}, "a"), "[b c a]")
+}
+
+func TestGroupIsSentAgainIfItsCopyHasChanged(t *testing.T) {
+	s, l, _ := newTestStandby(logOf(0, 10), 10)
+	sends := 0
+	s.target.Fake = func(string, []byte) ([]byte, error) {
+		sends++
+		return nil, nil
+	}
+	at := func(next record.Offset) *backup.ChangedGroup {
+		return &backup.ChangedGroup{ID: "g", Group: backup.Group{Name: "g", State: backup.State{Positions: []backup.Position{{Place: l.Place(), Next: next}}}}}
+	}
+	g := &followedGroup{Replacement: mirroring.Replacement{ChangedGroup: *at(9)}}
+	for i, step := range []struct {
+		local record.Offset
+		sends int
+	}{{2, 1}, {9, 1}, {2, 2}, {8, 3}, {8, 3}, {2, 4}} { // 8 stands for a state that is stored in another form
+		s.own.groups = map[string]*backup.ChangedGroup{"g": at(step.local)}
+		mirrortest.Expect(t, "error", s.sendGroup(t.Context(), g, map[string]*mirror.Topic{"t": l.Topic}), nil)
+		mirrortest.Expect(t, fmt.Sprint("sends after step ", i), sends, step.sends)
+	}
+}
+
+func TestFormerPrimaryKeepsSettingsThatWereNeverCopied(t *testing.T) {
+	with := func(retention string, messagesMax int) *viewedTopic {
+		topic := viewedLog(logOf(0, 10))
+		topic.Settings = map[string]string{"retention.time": retention}
+		topic.Stream = fmt.Appendf(nil, `{"config":{"max_msgs":%d}}`, messagesMax)
+		return topic
+	}
+	type row struct {
+		own, source *viewedTopic
+		want        string
+	}
+	mirrortest.RunRows(t, map[string]row{
+		"no change":                {with("1h", 1), with("1h", 1), ""},
+		"the new primary's change": {with("1h", 1), with("2h", 2), ""},
+		"the same change":          {with("2h", 1), with("2h", 1), ""},
+		"a setting":                {with("2h", 1), with("1h", 1), "retention.time=2h"},
+		"an option of the stream":  {with("1h", 2), with("1h", 3), "max_msgs=2"},
+	}, func(t *testing.T, r row) {
+		c := &comparison{own: r.own, source: r.source, differences: make([]answer.PartitionDifference, 1)}
+		c.handover.Settings = settingsDigest(with("1h", 1).copiedSettings())
+		c.compareSettings()
+		_, got, _ := strings.Cut(c.differences[0].Cause, "only it has ")
+		mirrortest.Expect(t, "the difference", got, r.want)
+	})
 }

@@ -144,6 +144,7 @@ func (from *primaryTopic) Configure(ctx context.Context, t *mirror.Topic, change
 	change.State.Partitioner = from.Plan.By()
 	change.State.IsTracked = from.source.source.Cluster.TracksTopics
 	change.State.OddKeys = false
+	change.State.Settings = settingsDigest(from.copiedSettings())
 	if t.Local.ID != "" && len(from.described) < int(from.Plan.Partitions) && (exact != "" || from.Bridging.Imports() != nil) {
 		return nil // the copy keeps what it knows about the offline log
 	}
@@ -153,6 +154,25 @@ func (from *primaryTopic) Configure(ctx context.Context, t *mirror.Topic, change
 	change.Digest = digest[:]
 	from.addPositions(change.Details.Bridging) // afterwards, because the batches carry their changes
 	return err
+}
+
+// copiedSettings returns the settings and the options of a stream that a copy gets.
+func (t *viewedTopic) copiedSettings() map[string]string {
+	set := setting.Defaults()
+	stored, _ := setting.Parse(t.Settings) // describeTopic reports the error
+	set.Follow(stored)
+	all := set.Text()
+	var stream struct{ Config map[string]json.RawMessage }
+	_ = json.Unmarshal(t.Stream, &stream) // most topics are no streams
+	for key, value := range stream.Config {
+		all[key] = string(value)
+	}
+	delete(all, "num_replicas") // each cluster chooses it
+	return all
+}
+
+func settingsDigest(settings map[string]string) string {
+	return fmt.Sprintf("%.8x", sha256.Sum256(fmt.Append(nil, settings)))
 }
 
 // withExactness returns the configuration of a stream with another value of setting.Stream.Exact.
