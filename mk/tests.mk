@@ -41,10 +41,11 @@ endif
 endif
 
 # programs builds the programs for all tests into the directory $(1), with the build flags $(2). Without symbol tables (-s),
-# programs are linked and hashed faster.
+# programs are linked and hashed faster. Without -buildvcs=false, a tag would become their version, and trunkline plugin new
+# would require a release that is not published yet.
 define programs
-$(TOOL_GC) $(GO) build $(2) -ldflags '-s -X main.version=dev' -o $(1)/trunkline-server ./server
-$(TOOL_GC) $(GO) build $(2) -ldflags '-s -X main.version=dev' -o $(1)/trunkline ./clients/cli
+$(TOOL_GC) $(GO) build $(2) -buildvcs=false -ldflags '-s -X main.version=dev' -o $(1)/trunkline-server ./server
+$(TOOL_GC) $(GO) build $(2) -buildvcs=false -ldflags '-s -X main.version=dev' -o $(1)/trunkline ./clients/cli
 endef
 
 # go-test runs go test with the programs in $(1) and the arguments $(2). make lint runs go vet.

@@ -70,7 +70,7 @@ func buildAndRun(m *testing.M, tags []string) int {
 	if sys.Portable {
 		tags = append(tags, "portable")
 	}
-	args := []string{"build", "-o", dir + "/", "-tags", strings.Join(tags, ","), "-ldflags", "-s -X main.version=dev"}
+	args := []string{"build", "-buildvcs=false", "-o", dir + "/", "-tags", strings.Join(tags, ","), "-ldflags", "-s -X main.version=dev"}
 	if raceDetector {
 		args = append(args, "-race")
 	}
