@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
@@ -18,7 +19,7 @@ import (
 
 func (o Options) credentials() (*credentials.Credentials, error) {
 	if o.MachineCredentials {
-		return credentials.New(machine{machineSource(&http.Client{Timeout: connectTimeout})}), nil
+		return credentials.New(&machine{Provider: machineSource(&http.Client{Timeout: connectTimeout})}), nil
 	}
 	access, accessErr := readKey("tier.access_key", o.AccessKey, o.AccessKeyFile)
 	secret, secretErr := readKey("tier.secret_key", o.SecretKey, o.SecretKeyFile)
@@ -59,16 +60,38 @@ func machineSource(client *http.Client) credentials.Provider {
 	return &credentials.IAM{Client: client, Endpoint: os.Getenv("AWS_EC2_METADATA_SERVICE_ENDPOINT")}
 }
 
-// machine explains the failures of a source.
-type machine struct{ credentials.Provider }
+// renewalPause separates the attempts to renew keys that are still valid, because requests wait for each attempt.
+const renewalPause = 30 * time.Second
 
-func (m machine) RetrieveWithCredContext(c *credentials.CredContext) (credentials.Value, error) {
+var errNoCredentials = errors.New("tier.machine_credentials is set, but the machine provides none")
+
+// machine keeps the keys of a source until they expire, and explains its failures. The library serialises the calls.
+type machine struct {
+	credentials.Provider
+	last    credentials.Value
+	renewAt time.Time // after a failed renewal
+}
+
+func (m *machine) IsExpired() bool { return !time.Now().Before(m.renewAt) && m.Provider.IsExpired() }
+
+func (m *machine) RetrieveWithCredContext(c *credentials.CredContext) (credentials.Value, error) {
 	value, err := m.Provider.RetrieveWithCredContext(c)
-	if err == nil && (value.AccessKeyID == "" || value.SecretAccessKey == "") {
+	_, isService := m.Provider.(*credentials.IAM)
+	_, isProfile := m.Provider.(*credentials.FileAWSCredentials)
+	lacksKey := value.AccessKeyID == "" || value.SecretAccessKey == ""
+	switch rest := time.Until(m.last.Expiration); {
+	case err == nil && !lacksKey:
+		m.last = value
+		return value, nil
+	case rest > 0:
+		m.renewAt = time.Now().Add(min(renewalPause, rest/2))
+		return m.last, nil
+	case err == nil && isProfile:
+		err = errors.New("the profile has no keys, and role_arn and source_profile are not supported; give it a credential_process instead")
+	case err == nil:
 		err = errors.New("a key is empty")
+	case isService || m.last.AccessKeyID != "": // a retry may help
+		return value, fmt.Errorf("%w: %v", errNoCredentials, err)
 	}
-	if err != nil {
-		return value, fmt.Errorf("%w: tier.machine_credentials is set, but the machine provides none: %v", objects.ErrDenied, err)
-	}
-	return value, nil
+	return value, fmt.Errorf("%w: %w: %v", objects.ErrDenied, errNoCredentials, err)
 }

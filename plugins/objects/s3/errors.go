@@ -95,7 +95,7 @@ func (s *Store) explainUnanswered(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if errors.Is(err, objects.ErrDenied) { // there are no credentials
+	if errors.Is(err, errNoCredentials) {
 		return err
 	}
 	if request, ok := errors.AsType[*url.Error](err); ok {

@@ -47,6 +47,10 @@ func New(o Options) (*Store, error) {
 	if err := s3utils.CheckValidBucketName(o.Bucket); err != nil {
 		return nil, fmt.Errorf("tier.url: bucket %q: %w", o.Bucket, err)
 	}
+	if strings.HasSuffix(o.Bucket, "--x-s3") || strings.HasSuffix(o.Bucket, "--xa-s3") {
+		return nil, fmt.Errorf("tier.url: %s is a directory bucket (S3 Express), which does not list its objects in order; use a general purpose bucket",
+			o.Bucket)
+	}
 	endpoint, err := url.Parse(cmp.Or(o.Endpoint, "https://"+amazonHost))
 	if err != nil {
 		return nil, fmt.Errorf("tier.endpoint: %w", err)
@@ -94,7 +98,7 @@ func (s *Store) keepAmazonHost(endpoint url.URL) {
 	s.client.SetS3EnableDualstack(strings.Contains(endpoint.Host, "dualstack"))
 	hasUsualDomain := strings.Count(s.region, "-") == 2 && !strings.HasPrefix(s.region, "cn-")
 	switch {
-	case strings.Contains(s.bucket, "."), s3utils.IsS3ExpressBucket(s.bucket):
+	case strings.Contains(s.bucket, "."):
 	case s3utils.GetRegionFromURL(endpoint) == s.region:
 		s.client.SetS3TransferAccelerate(endpoint.Host)
 	case endpoint.Host == amazonHost && hasUsualDomain:

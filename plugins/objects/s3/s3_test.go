@@ -14,6 +14,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
@@ -199,12 +201,17 @@ func (roleService) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func TestMachineCredentialsUseConfiguredSource(t *testing.T) {
+func clearAWSVariables(t *testing.T) {
+	t.Helper()
 	for _, entry := range os.Environ() {
 		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, "AWS_") {
 			t.Setenv(name, "")
 		}
 	}
+}
+
+func TestMachineCredentialsUseConfiguredSource(t *testing.T) {
+	clearAWSVariables(t)
 	own := "http://" + testenv.ReserveAddress(t)
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", own)
@@ -218,11 +225,56 @@ func TestMachineCredentialsUseConfiguredSource(t *testing.T) {
 		{"AWS_ACCESS_KEY_ID", "of-variable", "of-variable"},
 	} {
 		t.Setenv(step.name, step.value)
-		got, err := machine{machineSource(client)}.RetrieveWithCredContext(&credentials.CredContext{Client: client})
+		got, err := (&machine{Provider: machineSource(client)}).RetrieveWithCredContext(&credentials.CredContext{Client: client})
 		if got.AccessKeyID != step.want || errors.Is(err, objects.ErrDenied) != (step.want == "") {
 			t.Errorf("%s: %q, %v", step.name, got.AccessKeyID, err)
 		}
 	}
 	_, err := New(Options{Endpoint: own, Bucket: "logs"})
 	expect(t, err, nil, "tier.machine_credentials")
+}
+
+// failingService gives out keys that last an hour, unless it is down. It answers in memory.
+type failingService struct{ isDown bool }
+
+func (s *failingService) RoundTrip(*http.Request) (*http.Response, error) {
+	if s.isDown {
+		return nil, io.ErrUnexpectedEOF
+	}
+	w := httptest.NewRecorder()
+	expiry := time.Now().Add(time.Hour).Format(time.RFC3339)
+	_, _ = w.WriteString(`{"Code":"Success","AccessKeyId":"a","SecretAccessKey":"s","Expiration":"` + expiry + `"}`)
+	return w.Result(), nil
+}
+
+func TestMachineCredentialsOutlastAFailureOfTheirService(t *testing.T) {
+	clearAWSVariables(t)
+	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://"+testenv.ReserveAddress(t))
+	synctest.Test(t, func(t *testing.T) {
+		service := new(failingService)
+		client := &http.Client{Transport: service}
+		login := credentials.New(&machine{Provider: machineSource(client)})
+		for i, step := range []struct {
+			after           time.Duration
+			isDown, hasKeys bool
+		}{{0, true, false}, {0, false, true}, {55 * time.Minute, true, true}, {6 * time.Minute, true, false}, {0, false, true}} {
+			<-time.After(step.after)
+			service.isDown = step.isDown
+			_, err := login.GetWithContext(&credentials.CredContext{Client: client})
+			if (err == nil) != step.hasKeys || errors.Is(err, objects.ErrDenied) {
+				t.Errorf("step %d: %v", i, err)
+			}
+		}
+	})
+}
+
+func TestProfileThatAssumesARoleIsRefusedByName(t *testing.T) {
+	profile := &credentials.FileAWSCredentials{Filename: writeFile(t, []byte("[a]\nrole_arn=arn:aws:iam::1:role/r\nsource_profile=b")), Profile: "a"}
+	_, err := (&machine{Provider: profile}).RetrieveWithCredContext(nil)
+	expect(t, err, objects.ErrDenied, "role_arn")
+}
+
+func TestDirectoryBucketIsRefused(t *testing.T) {
+	_, err := New(Options{Endpoint: "http://" + testenv.ReserveAddress(t), Bucket: "logs--usw2-az1--x-s3", AccessKey: "a", SecretKey: "s"})
+	expect(t, err, nil, "directory bucket")
 }
