@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
+	"github.com/trunkline-mq/trunkline/internal/dirent"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 )
 
@@ -134,7 +135,7 @@ func openForBackup(path, cluster string) (_ *directory, err error) {
 		return nil, fmt.Errorf("%s has lost its %s; %s", path, indexName, withoutIndex)
 	}
 	for _, e := range names {
-		if !has(indexName) && !slices.Contains([]string{lockName, indexName + newSuffix, "lost+found"}, e.Name()) {
+		if !has(indexName) && !dirent.IsIncidental(e) && !slices.Contains([]string{lockName, indexName + newSuffix}, e.Name()) {
 			return nil, fmt.Errorf("%s has other files, such as %s, and no %s; choose an empty directory", path, e.Name(), indexName)
 		}
 	}

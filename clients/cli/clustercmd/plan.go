@@ -17,6 +17,7 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
+	"github.com/trunkline-mq/trunkline/internal/dirent"
 )
 
 const (
@@ -189,6 +190,7 @@ func readPlan(dir string) (*plan, error) {
 	text, err := os.ReadFile(filepath.Join(dir, planFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		entries, err := os.ReadDir(dir)
+		entries = slices.DeleteFunc(entries, dirent.IsIncidental)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}

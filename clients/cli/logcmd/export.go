@@ -9,12 +9,14 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
+	"github.com/trunkline-mq/trunkline/internal/dirent"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -132,6 +134,7 @@ func (a *Shell) copyFrom(from, to string) (d *logDir, target string, err error) 
 		return nil, "", a.Usage("%s is inside the log that is copied; name another directory", to)
 	}
 	entries, err := os.ReadDir(to)
+	entries = slices.DeleteFunc(entries, dirent.IsIncidental)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return d, to, nil

@@ -19,6 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/plugincmd"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/buildinfo"
+	"github.com/trunkline-mq/trunkline/internal/tlsconf"
 )
 
 // version is the version that the program prints.
@@ -27,6 +28,7 @@ var version = buildinfo.Version("")
 // Main runs the program and ends the process. The linker may have set a version.
 func Main(linked string) {
 	version = buildinfo.Version(linked)
+	tlsconf.FollowVariables()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	context.AfterFunc(ctx, stop) // a second Ctrl-C kills
 	// With this, a closed pipe is a write error and does not end the process, so the number of acknowledged records can

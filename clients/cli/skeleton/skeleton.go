@@ -20,6 +20,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/dirent"
 	"github.com/trunkline-mq/trunkline/plugins/sdk/examples"
 )
 
@@ -92,6 +93,7 @@ func (p *Plugin) Write(dir string) ([]string, error) {
 		return p.writePython(dir)
 	}
 	entries, err := os.ReadDir(dir)
+	entries = slices.DeleteFunc(entries, dirent.IsIncidental)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		err = os.MkdirAll(dir, 0o755)

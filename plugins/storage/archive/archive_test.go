@@ -255,6 +255,11 @@ func TestDamageIsReportedAndFilesAreUnchanged(t *testing.T) {
 				t.Fatal(err)
 			}
 		}, storage.ErrFormat},
+		"a file of the Finder": {func(t *testing.T, f vfs.FS, dir string, _ []string) {
+			if err := vfs.WriteDurably(f, dir+"/.DS_Store", []byte("hello")); err != nil {
+				t.Fatal(err)
+			}
+		}, nil},
 		"another topic's mark": {func(t *testing.T, f vfs.FS, dir string, _ []string) {
 			if err := vfs.WriteDurably(f, dir+"/partition", []byte("1 ffffffffffffffffffffffffffffffff\n")); err != nil {
 				t.Fatal(err)

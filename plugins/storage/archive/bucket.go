@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/trunkline-mq/trunkline/internal/dirent"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
@@ -108,6 +109,9 @@ func (b *dirBucket) List(dir string) ([]Object, error) {
 			if err := b.fs.Remove(filepath.Join(path, e.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return nil, err
 			}
+			continue
+		}
+		if dirent.IsIncidental(e) {
 			continue
 		}
 		info, err := b.fs.Stat(filepath.Join(path, e.Name()))

@@ -24,6 +24,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/trunkline-mq/trunkline/internal/dirent"
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
@@ -337,7 +338,7 @@ func (d *Dir) refuseForeign() error {
 		case err != nil && !errors.Is(err, syscall.ENOTDIR):
 			return explain(d.Path, err)
 		}
-		entries = slices.DeleteFunc(entries, func(e os.DirEntry) bool { return e.Name() == "lost+found" }) // of a file system mounted there
+		entries = slices.DeleteFunc(entries, dirent.IsIncidental)
 		if err != nil || len(entries) > 0 {
 			used = append(used, name)
 		}

@@ -138,6 +138,7 @@ var layers = map[string][]string{
 	"internal/testcert":         {},
 	"internal/testenv":          {},
 	"internal/setting":          {"protocol"},
+	"internal/dirent":           {},
 	"internal/tlsconf":          {},
 	"internal/tombstone":        {"protocol"},
 	"internal/typo":             {},

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/program/server"
 )
@@ -88,7 +89,7 @@ func listen(what, key, addr string) (net.Listener, error) {
 	if addr == "" || addr == "-" {
 		return nil, nil
 	}
-	l, err := net.Listen("tcp", addr)
+	l, err := listenAlone(addr, sys.Portable)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return nil, &inUseError{fmt.Sprintf("address %s for %s is in use: stop what uses it, or choose another with --%s (port 0 picks one)", addr, what, key)}
 	}
@@ -96,6 +97,21 @@ func listen(what, key, addr string) (net.Listener, error) {
 		return nil, fmt.Errorf("cannot listen for %s: %w; choose another address with --%s", what, err, key)
 	}
 	return l, nil
+}
+
+// probeTimeout limits the test whether a program of this machine accepts connections at an address.
+const probeTimeout = 200 * time.Millisecond
+
+// listenAlone opens a listener. With probes, it first tries to connect, because macOS lets a listener on one address
+// take the clients of another program that listens on all addresses.
+func listenAlone(addr string, probes bool) (net.Listener, error) {
+	if probes {
+		if conn, err := net.DialTimeout("tcp", addr, probeTimeout); err == nil {
+			_ = conn.Close() // nothing was sent
+			return nil, syscall.EADDRINUSE
+		}
+	}
+	return net.Listen("tcp", addr)
 }
 
 // inUseError says that another program listens on an address.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
@@ -32,5 +33,17 @@ func TestOpenPortsAddsIPv6ToKafkaOnLocalhost(t *testing.T) {
 	}
 	if !errors.Is(second.Close(), net.ErrClosed) {
 		t.Error("the second listener has stayed open")
+	}
+}
+
+func TestListenAloneNoticesAnotherListenerBeforeItBinds(t *testing.T) {
+	other, err := listenAlone("127.0.0.1:0", true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	_, err = listenAlone(other.Addr().String(), true)
+	if _, hasBound := errors.AsType[*net.OpError](err); hasBound || !errors.Is(err, syscall.EADDRINUSE) {
+		t.Errorf("got %v", err)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/mattn/go-isatty"
 
 	"github.com/trunkline-mq/trunkline/internal/buildinfo"
+	"github.com/trunkline-mq/trunkline/internal/tlsconf"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 	"github.com/trunkline-mq/trunkline/server/internal/program/hangup"
@@ -40,6 +41,7 @@ const startTime = 250 * time.Millisecond
 // Main runs the program and ends the process. The linker may have set a version.
 func Main(linked string) {
 	version = buildinfo.Version(linked)
+	tlsconf.FollowVariables()
 	time.AfterFunc(startTime, startgc.End)
 	os.Exit(run(os.Args[1:], os.Environ(), os.Stderr))
 }
