@@ -19,7 +19,8 @@ A partition whose replication factor equals min.insync can never pass this check
 cluster with fewer than three voters, whose metadata is unavailable meanwhile. The /restartz endpoint on the
 broker's HTTP port runs the same check.
 
-The check first brings a broker with a slow disk back into the in-sync replicas for a minute, which slows publishes.`
+If you may alter the cluster, the check first brings a broker with a slow disk back into the in-sync replicas for a
+minute, which slows publishes.`
 
 func (s *Shell) restartCommand() *cobra.Command {
 	var of subject

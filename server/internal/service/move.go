@@ -29,7 +29,7 @@ func (a clusterAdmin) restartCheck(ctx context.Context, r request.RestartCheck) 
 		r.Broker = self
 	}
 	if a.svc.opt.Balancer != nil {
-		check, err := a.svc.opt.Balancer.RestartCheck(ctx, r)
+		check, err := a.svc.opt.Balancer.RestartCheck(ctx, r, a.May(Alter, Cluster()))
 		return check, metadataError(err)
 	}
 	if r.Broker != self {

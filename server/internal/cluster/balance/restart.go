@@ -14,15 +14,15 @@ import (
 )
 
 // RestartCheck says whether all partitions keep accepting publishes, and the voters their majority, if a broker stops now.
-// It first recalls the brokers with slow disks, without which the check could never pass.
-func (b *Balancer) RestartCheck(ctx context.Context, r request.RestartCheck) (answer.RestartCheck, error) {
+// With recalls, it first recalls the brokers with slow disks, without which the check cannot pass.
+func (b *Balancer) RestartCheck(ctx context.Context, r request.RestartCheck, recalls bool) (answer.RestartCheck, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTime/2) // an HTTP probe has five seconds
 	defer cancel()
 	if away := b.cluster.ClusterState().Away; away != nil {
 		reason := "without the metadata store no leader can change, and no broker can start: " + errcode.Clean(away.Error())
 		return answer.RestartCheck{Broker: r.Broker, Reason: reason, Partitions: []answer.Obstacle{}}, nil
 	}
-	hasRecalled := b.disks.Recall(ctx, r.Broker, planTime/4)
+	isRecalling := recalls && !b.disks.Recall(ctx, r.Broker, planTime/4)
 	s, err := b.freshSnapshot(ctx, true)
 	if err != nil {
 		return answer.RestartCheck{}, err
@@ -35,11 +35,16 @@ func (b *Balancer) RestartCheck(ctx context.Context, r request.RestartCheck) (an
 		lagging[lag.PartID] = lag.Brokers
 	}
 	check := s.restartCheck(r, lagging)
-	if check.Count > 0 && !hasRecalled {
+	if check.Count > 0 && isRecalling {
 		check.Reason += "; a broker with a slow disk is still returning to the in-sync replicas"
 	}
-	if slowdisk.IsOtherSlow(b.cluster.ClusterState().Members, r.Broker) {
+	switch {
+	case !slowdisk.IsOtherSlow(b.cluster.ClusterState().Members, r.Broker):
+	case recalls:
 		check.Warning = "each check brings a broker with a slow disk back into the in-sync replicas for a minute, which slows publishes"
+	case check.Count > 0:
+		check.Warning = "a broker has a slow disk, and only the check of a user with alter on cluster brings it back into the in-sync replicas"
+		check.Reason += "; " + check.Warning
 	}
 	return check, nil
 }

@@ -20,14 +20,27 @@ func (s *snapshot) votesBeside(id int32) metadata.Votes {
 	return metadata.CountVotes(voters, id)
 }
 
+// seatsBeside counts the other brokers that have a vote, or are about to get one.
+func (s *snapshot) seatsBeside(id int32) int {
+	brokers := make(map[int32]bool) // a broker with a replaced disk can have two entries
+	for _, v := range s.voters {
+		brokers[v.Broker] = true
+	}
+	delete(brokers, id)
+	return len(brokers)
+}
+
 // checkVotesForRestart marks a restart as unsafe if the metadata store would lose its majority.
 func (s *snapshot) checkVotesForRestart(r request.RestartCheck, check *answer.RestartCheck) {
 	votes := s.votesBeside(r.Broker)
-	hasNoSpare := votes.Others < 2
+	hasNoSpare := s.seatsBeside(r.Broker) < 2
 	if !votes.IsVoter || votes.KeepsMajority() || hasNoSpare && r.AllowOffline {
 		return
 	}
 	reason := fmt.Sprintf("the metadata would lose its majority, with %d of %d voters running", votes.Running, votes.Others+1)
+	if s.seatsBeside(r.Broker) > votes.Others {
+		reason += " while another is still joining"
+	}
 	if !check.Safe {
 		reason += ", and " + check.Reason
 	}

@@ -21,6 +21,7 @@ func TestRestartAndRemovalKeepMajorityOfVoters(t *testing.T) {
 		"nrrd":  {true, true, true},
 		"rrrd":  {removal: true},
 		"rrrrd": {true, true, true},
+		"rrj":   {removal: true},
 		"rr":    {withOutage: true, removal: true},
 		"rn":    {withOutage: true},
 	} {
@@ -37,6 +38,9 @@ func TestRestartAndRemovalKeepMajorityOfVoters(t *testing.T) {
 		}
 		got := want
 		got.restart = s.restartCheck(request.RestartCheck{}, nil).Safe
+		if s.restartCheck(request.RestartCheck{}, nil).Lasting != (want.withOutage && !want.restart) {
+			t.Errorf("%s: wrong advice about waiting", brokers)
+		}
 		got.withOutage = s.restartCheck(request.RestartCheck{AllowOffline: true}, nil).Safe
 		got.removal = s.checkVotesForRemoval(0) == nil
 		if got != want {

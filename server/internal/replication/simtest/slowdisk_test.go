@@ -387,3 +387,32 @@ func TestBrokerThatStartsWithASlowDiskCatchesUpAndStepsAside(t *testing.T) {
 		wantInSync(c, c.Third, false)
 	})
 }
+
+func TestRestartCheckOfAMonitorLeavesASlowBrokerAside(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := startWithDefaults(t)
+		setAside(c, c.Third)
+		logIn := func(user string) *testcluster.Conn {
+			conn, err := c.Leader.Dial()
+			scenario.Must(t, err)
+			t.Cleanup(conn.Close)
+			conn.Send(`CONNECT {"verbose":false,"user":"` + user + `","pass":"correct-horse"}`)
+			return conn
+		}
+		scenario.Ask(t, c.Leader, "USER ADD root admin=true password=correct-horse", "DATA")
+		root := logIn("root")
+		scenario.Must(t, root.Query("USER ADD monitor password=correct-horse", new(any)))
+		root.Send("ACL ADD monitor describe cluster")
+		<-time.After(time.Second)
+		for _, user := range []string{"monitor", "root"} {
+			var check answer.RestartCheck
+			scenario.Must(t, logIn(user).Query(fmt.Sprint("CLUSTER RESTART-CHECK ", c.Follower.ID), &check))
+			<-time.After(5 * time.Second)
+			var topic struct{ Partitions []testcluster.Partition }
+			scenario.Must(t, logIn("root").Query("TOPIC INFO t", &topic))
+			if isBack := slices.Contains(topic.Partitions[0].ISR, c.Third.ID); isBack != (user == "root") || check.Safe && !isBack {
+				t.Errorf("after the check of %s: %+v, %+v", user, check, topic)
+			}
+		}
+	})
+}
