@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -151,7 +152,7 @@ func (c *Copy) prepare(ctx context.Context, source *trunkline.Topic) (later map[
 	there, err := c.To.TopicInfo(ctx, c.Destination)
 	switch {
 	case err == nil:
-		return nil, c.checkExisting(there, len(source.Partitions))
+		return nil, c.checkExisting(there, source)
 	case !errors.Is(err, trunkline.ErrNotFound):
 		return nil, err
 	case source.Settings["retention.time"] == nil: // the default could delete records that the source keeps
@@ -197,7 +198,8 @@ func (c *Copy) prepare(ctx context.Context, source *trunkline.Topic) (later map[
 	return later, c.To.CreateTopic(ctx, c.Destination, config)
 }
 
-func (c *Copy) checkExisting(there *trunkline.Topic, partitions int) error {
+func (c *Copy) checkExisting(there, source *trunkline.Topic) error {
+	partitions := len(source.Partitions)
 	for _, p := range there.Partitions {
 		if p.Log == nil || p.End > 0 {
 			return fmt.Errorf("%w: topic %s exists; choose another name", ErrNotEmpty, c.Destination)
@@ -207,10 +209,33 @@ func (c *Copy) checkExisting(there *trunkline.Topic, partitions int) error {
 		return fmt.Errorf("%w: topic %s exists and has %d partitions, %s has %d; choose another name, or delete this empty topic at %s",
 			trunkline.ErrExists, c.Destination, len(there.Partitions), c.Source, partitions, c.To.Address())
 	}
+	if foreign := foreignSubjects(there, source); foreign != "" {
+		return fmt.Errorf("%w: topic %s records other subjects than %s, so it would replace the subjects of the copied records; "+
+			"copy into a topic without subjects, and set them afterwards with trunkline topic alter", trunkline.ErrInvalid, c.Destination, foreign)
+	}
 	if there.Settings[timestampsKey] == "append" && c.Warn != nil {
 		c.Warn(fmt.Errorf("%s has timestamps=append, so the records get new timestamps; to keep theirs, copy to a topic with timestamps=create", c.Destination))
 	}
 	return nil
+}
+
+// foreignSubjects returns a pattern of the source that the destination does not record, or "". A destination without
+// subjects keeps any subject.
+func foreignSubjects(there, source *trunkline.Topic) string {
+	recorded, _ := there.Settings["subjects"].(string)
+	sent, _ := source.Settings["subjects"].(string)
+	if recorded == "" {
+		return ""
+	}
+	for pattern := range strings.SplitSeq(sent, ",") {
+		covers := func(wider string) bool {
+			return address.Records(wider, pattern) && (strings.HasSuffix(wider, ">") || !strings.HasSuffix(pattern, ">"))
+		}
+		if !slices.ContainsFunc(strings.Split(recorded, ","), covers) {
+			return pattern
+		}
+	}
+	return ""
 }
 
 // move copies the records that there are now.

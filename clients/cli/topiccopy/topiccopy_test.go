@@ -211,3 +211,20 @@ func TestCopyWarnsIfTheDestinationReplacesTimestamps(t *testing.T) {
 		}
 	}
 }
+
+func TestCopyRejectsDestinationThatWouldReplaceSubjects(t *testing.T) {
+	for _, row := range []struct {
+		source, destination string
+		isRefused           bool
+	}{
+		{"a.>", "b.>", true}, {"a.>", "a.*", true}, {"a.*", "a.b", true}, {"a.b,c", "a.*", true},
+		{"a.>", "a.>", false}, {"a.*,b", "b,a.>", false}, {"a.>", "", false}, {"", "a.>", false},
+	} {
+		with := func(subjects string) *trunkline.Topic {
+			return &trunkline.Topic{Settings: map[string]any{"subjects": subjects}}
+		}
+		if err := new(Copy).checkExisting(with(row.destination), with(row.source)); errors.Is(err, trunkline.ErrInvalid) != row.isRefused {
+			t.Errorf("%+v: %v", row, err)
+		}
+	}
+}
