@@ -3,6 +3,7 @@ package jsapi
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"time"
 
@@ -62,6 +63,31 @@ type streamDetail struct {
 	State     streams.StreamState    `json:"state"`
 	Sources   []streams.SourceInfo   `json:"sources,omitempty"`
 	Consumers []streams.ConsumerInfo `json:"consumer_detail,omitempty"`
+
+	Group          string          `json:"stream_raft_group,omitempty"`
+	ConsumerGroups []consumerGroup `json:"consumer_raft_groups,omitempty"`
+}
+
+type consumerGroup struct {
+	Name  string `json:"name"`
+	Group string `json:"raft_group"`
+}
+
+// nameGroups gives the stream and its consumers the names of Raft groups, by which the nats tool tells them apart. Each
+// name is the same on all brokers, and has none of the characters at which the tool splits its keys.
+func (d *streamDetail) nameGroups() {
+	name := func(kind, path string) string { return fmt.Sprintf("%s-%.8x", kind, sha256.Sum256([]byte(path))) }
+	inGroup := func(c streams.ClusterInfo, group string) *streams.ClusterInfo {
+		c.Group = group
+		return &c
+	}
+	d.Group = name("S", d.Name)
+	d.Cluster = inGroup(*d.Cluster, d.Group)
+	for i := range d.Consumers {
+		c := &d.Consumers[i]
+		c.Cluster = inGroup(*c.Cluster, name("C", d.Name+" "+c.Name))
+		d.ConsumerGroups = append(d.ConsumerGroups, consumerGroup{c.Name, c.Cluster.Group})
+	}
 }
 
 // Details selects what an Overview contains. Each includes the ones before it.
@@ -89,6 +115,7 @@ type OverviewOptions struct {
 	Server  string // the name of this broker
 	Details Details
 	Configs bool
+	Groups  bool // the details have the names of Raft groups
 	OnlyLed bool // the details have only the streams that this broker leads
 }
 
@@ -100,6 +127,7 @@ const streamTime = askTime + 500*time.Millisecond
 func (s *API) Overview(ctx context.Context, c *service.Client, opt OverviewOptions) (o Overview, failure error) {
 	o = Overview{Now: time.Now().UTC(), Meta: s.MetaCluster(), Total: 1}
 	var all []streamDetail
+	var inMemory int64 // bytes
 	elsewhere := coordinators{api: s, client: c}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -128,11 +156,19 @@ func (s *API) Overview(ctx context.Context, c *service.Client, opt OverviewOptio
 		if opt.Details < ConsumerDetails {
 			one.Consumers = nil
 		}
+		if opt.Groups {
+			one.nameGroups()
+		}
+		if info.Config.Storage == "memory" {
+			inMemory += info.State.Bytes
+		}
 		if opt.Details >= StreamDetails && (isLed || !opt.OnlyLed) {
+			s.streams.For(name).CountFewSubjects(ctx, name, &one.State)
 			all = append(all, one)
 		}
 	}
-	o.Stats = s.Stats(o.Bytes)
+	o.Stats = s.Stats(o.Bytes - inMemory)
+	o.Memory = inMemory
 	if opt.Details >= AccountDetails {
 		o.Accounts = []account{{Name: Account, ID: Account, Stats: o.Stats, Streams: all}}
 	}

@@ -109,7 +109,7 @@ func (c call) streamNames(context.Context) (any, *streams.Fault) {
 	}{part, names}, fault
 }
 
-// streamList answers STREAM.LIST. As in NATS, a stream whose state is unknown is only named, in the field missing.
+// streamList answers STREAM.LIST. As in NATS, the field missing names each stream whose state is unknown.
 func (c call) streamList(ctx context.Context) (any, *streams.Fault) {
 	part, names, fault := c.topics(listLimit)
 	all := make([]listedStream, 0, len(names))
@@ -123,6 +123,9 @@ func (c call) streamList(ctx context.Context) (any, *streams.Fault) {
 			all = append(all, listedStream{StreamInfo: info})
 		case streams.ErrNoStream: // it was deleted in the meantime
 		default:
+			if offline, ok := c.api.streams.For(name).OfflineStream(c.Client, name); ok && failure.IsOffline() && !isMirror {
+				all = append(all, listedStream{StreamInfo: offline})
+			}
 			if !isMirror { // a mirror knows its copies by their topic names
 				name = address.Fold(name)
 			}

@@ -68,6 +68,7 @@ type connInfo struct {
 	PendingBytes  int       `json:"pending_bytes"`
 	Subscriptions int       `json:"subscriptions"`
 	Subjects      []string  `json:"subscriptions_list,omitempty"`
+	Details       []subInfo `json:"subscriptions_list_detail,omitempty"`
 	Name          string    `json:"name,omitempty"`
 	Lang          string    `json:"lang,omitempty"`
 	Version       string    `json:"version,omitempty"`
@@ -92,13 +93,17 @@ func (m *Monitor) Connz(c *service.Client, o ConnzOptions) (*Connz, *Fault) {
 	open, page.Page = cut(open, o.Page)
 	for _, one := range open {
 		info := connInfo{
-			CID: one.ID, Kind: "Client", Start: one.Start, LastActivity: one.LastActive, Uptime: uptime(page.Now.Sub(one.Start)),
-			Idle: uptime(page.Now.Sub(one.LastActive)), PendingBytes: one.Pending, Subscriptions: one.Subscriptions, Name: one.Name, Lang: one.Lang,
+			CID: one.ID, Kind: "Client", Start: one.Start, LastActivity: lastActivity(&one), Uptime: uptime(page.Now.Sub(one.Start)),
+			Idle: uptime(page.Now.Sub(lastActivity(&one))), PendingBytes: one.Pending, Subscriptions: one.Subscriptions, Name: one.Name, Lang: one.Lang,
 			Version: one.ClientVersion, Account: jsapi.Account, User: one.User, Identity: one.Identity, traffic: trafficOf(one.Traffic),
 		}
 		info.IP, info.Port = splitAddress(one.Address)
-		if o.Subscriptions || o.Details {
-			info.Subjects = subjectsOf(c, &one)
+		if o.Details {
+			info.Details = subscriptionsOf(c, &one)
+		} else if o.Subscriptions {
+			for _, sub := range subscriptionsOf(c, &one) {
+				info.Subjects = append(info.Subjects, sub.Subject)
+			}
 		}
 		page.Connections = append(page.Connections, info)
 	}
@@ -110,30 +115,38 @@ func (o *ConnzOptions) selects(c *service.Client, one *registry.ConnStats) bool 
 	if o.ID != 0 && o.ID != one.ID || o.User != "" && o.User != one.User || !isAccount(o.Account) {
 		return false
 	}
-	return o.Subject == "" || slices.ContainsFunc(subjectsOf(c, one), func(subject string) bool { return overlaps(subject, o.Subject) })
+	return o.Subject == "" || slices.ContainsFunc(subscriptionsOf(c, one), func(sub subInfo) bool { return overlaps(sub.Subject, o.Subject) })
 }
 
 // hiddenSubject stands for a subject that the client may not describe. It keeps the length of a list, which tools count.
 const hiddenSubject = "(hidden)"
 
-// subjectsOf returns the sorted subjects of a connection's subscriptions. Only administrators see inboxes, because every
+// subscriptionsOf returns a connection's subscriptions, sorted by subject. Only administrators see inboxes, because every
 // user can subscribe to an inbox whose name it has.
-func subjectsOf(c *service.Client, one *registry.ConnStats) []string {
-	if one.Subjects == nil {
+func subscriptionsOf(c *service.Client, one *registry.ConnStats) (all []subInfo) {
+	if one.ListSubscriptions == nil {
 		return nil
 	}
-	all := one.Subjects()
-	for i, subject := range all {
-		needed := subject
-		if access.IsInbox(subject) {
+	for _, sub := range one.ListSubscriptions() {
+		needed := sub.Subject
+		if access.IsInbox(sub.Subject) {
 			needed = access.InboxPrefix + ">"
 		}
 		if !c.May(service.Describe, service.Topic(needed)) {
-			all[i] = hiddenSubject
+			sub = registry.Subscription{Subject: hiddenSubject}
 		}
+		all = append(all, subInfo{Account: jsapi.Account, Subject: sub.Subject, Queue: sub.Queue, SID: sub.ID, CID: one.ID})
 	}
-	slices.Sort(all)
+	slices.SortFunc(all, func(a, b subInfo) int { return cmp.Or(cmp.Compare(a.Subject, b.Subject), cmp.Compare(a.SID, b.SID)) })
 	return all
+}
+
+// lastActivity returns when a connection has last sent anything, or has received a message.
+func lastActivity(one *registry.ConnStats) time.Time {
+	if one.LastDelivery.After(one.LastActive) {
+		return one.LastDelivery
+	}
+	return one.LastActive
 }
 
 func overlaps(subject, filter string) bool {
@@ -150,9 +163,9 @@ var connOrders = map[string]func(a, b registry.ConnStats) int{
 	"bytes_to":   func(a, b registry.ConnStats) int { return cmp.Compare(b.ContentOut, a.ContentOut) },
 	"bytes_from": func(a, b registry.ConnStats) int { return cmp.Compare(b.ContentIn, a.ContentIn) },
 	"start":      func(a, b registry.ConnStats) int { return a.Start.Compare(b.Start) },
-	"uptime":     func(a, b registry.ConnStats) int { return a.Start.Compare(b.Start) },
-	"last":       func(a, b registry.ConnStats) int { return b.LastActive.Compare(a.LastActive) },
-	"idle":       func(a, b registry.ConnStats) int { return a.LastActive.Compare(b.LastActive) },
+	"uptime":     func(a, b registry.ConnStats) int { return b.Start.Compare(a.Start) },
+	"last":       func(a, b registry.ConnStats) int { return lastActivity(&b).Compare(lastActivity(&a)) },
+	"idle":       func(a, b registry.ConnStats) int { return lastActivity(&a).Compare(lastActivity(&b)) },
 }
 
 // SubszOptions select the subscriptions to list.
@@ -175,6 +188,8 @@ type Subsz struct {
 type subInfo struct {
 	Account string `json:"account"`
 	Subject string `json:"subject"`
+	Queue   string `json:"qgroup,omitempty"`
+	SID     string `json:"sid"`
 	CID     uint64 `json:"cid"`
 }
 
@@ -187,9 +202,9 @@ func (m *Monitor) Subsz(c *service.Client, o SubszOptions) *Subsz {
 	slices.SortFunc(stats.Open, connOrders["cid"])
 	var all []subInfo
 	for i := 0; o.Subscriptions && i < len(stats.Open); i++ {
-		for _, subject := range subjectsOf(c, &stats.Open[i]) {
-			if o.Subject == "" || overlaps(subject, o.Subject) {
-				all = append(all, subInfo{jsapi.Account, subject, stats.Open[i].ID})
+		for _, sub := range subscriptionsOf(c, &stats.Open[i]) {
+			if o.Subject == "" || overlaps(sub.Subject, o.Subject) {
+				all = append(all, sub)
 			}
 		}
 	}

@@ -16,6 +16,7 @@ type JszOptions struct {
 	Streams      bool   `json:"streams"`
 	Consumers    bool   `json:"consumer"`
 	Config       bool   `json:"config"`
+	Groups       bool   `json:"raft"`
 	Offset       int    `json:"offset"` // in the list of accounts
 	OnlyLed      bool   `json:"stream_leader_only"`
 	OnlyAtLeader bool   `json:"leader_only"` // only the controller answers a request for all brokers
@@ -46,7 +47,9 @@ func (m *Monitor) Jsz(ctx context.Context, c *service.Client, o JszOptions) (*js
 		ctx, cancel = context.WithTimeout(ctx, checkTime)
 		defer cancel()
 	}
-	page, err := m.opt.JetStream.Overview(ctx, c, jsapi.OverviewOptions{Server: m.opt.Name, Details: o.details(), Configs: o.Config, OnlyLed: o.OnlyLed})
+	page, err := m.opt.JetStream.Overview(ctx, c, jsapi.OverviewOptions{
+		Server: m.opt.Name, Details: o.details(), Configs: o.Config, Groups: o.Groups, OnlyLed: o.OnlyLed,
+	})
 	page.ServerID = m.opt.ID
 	if err != nil && !isCheck { // the page names the missing streams
 		return &page, newFault(http.StatusServiceUnavailable, "%v", err)

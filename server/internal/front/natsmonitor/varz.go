@@ -35,6 +35,15 @@ type Varz struct {
 	Limits
 	usage
 	traffic
+	clientTraffic
+}
+
+// clientTraffic repeats traffic, to which NATS adds the messages between its servers.
+type clientTraffic struct {
+	InMsgs   int64 `json:"in_client_msgs"`
+	OutMsgs  int64 `json:"out_client_msgs"`
+	InBytes  int64 `json:"in_client_bytes"`
+	OutBytes int64 `json:"out_client_bytes"`
 }
 
 type clusterVarz struct {
@@ -114,6 +123,7 @@ func (m *Monitor) Varz(c *service.Client) Varz {
 		AuthRequired: m.opt.Service.Gate().NeedsLogin(), TLSRequired: m.opt.TLS.IsRequired(), Uptime: uptime(time.Since(m.opt.Start)),
 		Routes: len(links), Remotes: len(links), Limits: *m.limits.Load(), usage: m.usage(c, &stats), traffic: trafficOf(stats.Sum),
 	}
+	v.clientTraffic = clientTraffic(v.traffic)
 	v.Host, v.Port = splitAddress(m.opt.Address)
 	if m.opt.TLS != nil {
 		v.CertificateEnd = certificateEnd(m.opt.TLS.Validities())

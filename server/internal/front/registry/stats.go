@@ -34,11 +34,15 @@ type ConnStats struct {
 	Name, Lang        string // from CONNECT
 	ClientVersion     string
 	Start, LastActive time.Time
+	LastDelivery      time.Time // of a message to the client; zero if it is unknown
 	Subscriptions     int
-	Subjects          func() []string // lists those of the subscriptions; nil: the protocol has none
-	Pending           int             // bytes that wait to be sent
+	ListSubscriptions func() []Subscription // nil: the protocol has none
+	Pending           int                   // bytes that wait to be sent
 	Traffic
 }
+
+// Subscription describes a subscription. Queue is empty if it has no queue group.
+type Subscription struct{ ID, Subject, Queue string }
 
 // Stats describes all connections.
 type Stats struct {

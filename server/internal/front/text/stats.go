@@ -23,7 +23,7 @@ func (c *conn) Stats() registry.ConnStats {
 	one := registry.ConnStats{
 		Local: c.isLocal(), Internal: c.fromBroker,
 		ID: c.seen.id, Address: c.nc.RemoteAddr().String(), User: c.client.User(), Identity: c.client.Identity(), Start: c.seen.start,
-		LastActive: wallTime(c.keepalive.lastInput.Load()), Pending: sent.Pending,
+		LastActive: wallTime(c.keepalive.lastInput.Load()), LastDelivery: sent.LastMessage, Pending: sent.Pending,
 		Traffic: registry.Traffic{
 			MessagesIn: c.seen.messages.Load(), ContentIn: c.seen.content.Load(), BytesIn: c.seen.bytes.Load(),
 			MessagesOut: sent.Messages, ContentOut: sent.Content, BytesOut: sent.Bytes,
@@ -36,14 +36,14 @@ func (c *conn) Stats() registry.ConnStats {
 		one.Name, one.Lang, one.ClientVersion = by.Name, by.Lang, by.Version
 	}
 	_, one.Subscriptions = c.subs.find(nil)
-	one.Subjects = c.subs.subjects
+	one.ListSubscriptions = c.subs.describe
 	return one
 }
 
-// subjects returns the subject of each subscription.
-func (l *subscriptions) subjects() (all []string) {
+// describe lists the subscriptions for monitoring.
+func (l *subscriptions) describe() (all []registry.Subscription) {
 	for _, s := range l.list() {
-		all = append(all, string(s.From.Topic))
+		all = append(all, registry.Subscription{ID: string(s.SID), Subject: string(s.From.Topic), Queue: s.Queue})
 	}
 	return all
 }

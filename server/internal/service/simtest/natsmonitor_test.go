@@ -1,7 +1,9 @@
 package simtest
 
 import (
+	"io"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -195,5 +197,69 @@ func TestARefusedLoginIsReportedWithoutItsSecret(t *testing.T) {
 		if text := string(got[0].Data); !strings.Contains(text, `"user":"root"`) || strings.Contains(text, "horse") {
 			t.Errorf("the advisory must have the user and no password: %s", text)
 		}
+		if text := string(got[0].Data); !harness.Matches(`…"acc":"$G"…"sent":{"msgs":0,"bytes":0},"received":{"msgs":0,"bytes":0}…`, text) {
+			t.Errorf("the advisory lacks fields that its schema requires: %s", text)
+		}
 	})
+}
+
+func TestConnectionsAreDescribedAsInNATS(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		b := sim.Start(t, scenario.Options(1)).Brokers[0]
+		old := scenario.DialNATS(t, b, nats.Name("old"))
+		_, err := old.QueueSubscribeSync("$live", "workers")
+		scenario.Must(t, err)
+		<-time.After(10 * time.Second)
+		young := scenario.DialNATS(t, b, nats.Name("young"))
+		scenario.Must(t, young.Publish("$live", nil))
+		<-time.After(time.Second)
+		const detail = `[{"account":"$G","subject":"$live","qgroup":"workers","sid":"1","cid":…`
+		wantPages(t, b, map[string]string{
+			"/connz?sort=uptime":          `…"name":"young"…"name":"old"…`,
+			"/connz?subs=detail":          `…"subscriptions_list_detail":` + detail,
+			"/connz?filter_subject=$live": `…"uptime":"11s","idle":"1s"…`,
+			"/subsz?subs=1":               `…"subscriptions_list":` + detail,
+			"/varz":                       `…"in_client_msgs":1,"out_client_msgs":1,…`,
+		})
+	})
+}
+
+func TestStreamsAreDescribedAsInNATS(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		b := sim.Start(t, scenario.Options(1)).Brokers[0]
+		for name, storage := range map[string]jetstream.StorageType{"F": jetstream.FileStorage, "M": jetstream.MemoryStorage} {
+			js, stream := scenario.CreateStream(t, b, jetstream.StreamConfig{Name: name, Subjects: []string{name + ".>"}, Storage: storage})
+			scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{Durable: "C"})
+			scenario.Publish(t, js, name+".a", "one")
+			scenario.Publish(t, js, name+".b", "two")
+		}
+		wantPages(t, b, map[string]string{
+			"/jsz":           `{"memory":44,"storage":72,…`,
+			"/jsz?acc=$G":    `…"account_details":[{"name":"$G"…`,
+			"/jsz?streams=1": `…"name":"F"…"num_subjects":2…"name":"M"…"num_subjects":2…`,
+		})
+		groups := regexp.MustCompile(`raft_group":"[\w-]+"`).FindAllString(readPage(t, b, "/jsz?consumers=1&raft=1"), -1)
+		if distinct := slices.Compact(slices.Sorted(slices.Values(groups))); len(groups) != 8 || len(distinct) != 4 {
+			t.Errorf("two streams and two consumers have the groups %v", groups)
+		}
+	})
+}
+
+func readPage(t *testing.T, b *testcluster.Broker, path string) string {
+	t.Helper()
+	page, err := b.HTTPClient().Get("http://" + b.HTTP + path)
+	scenario.Must(t, err)
+	defer page.Body.Close()
+	text, err := io.ReadAll(page.Body)
+	scenario.Must(t, err)
+	return strings.TrimSpace(string(text))
+}
+
+func wantPages(t *testing.T, b *testcluster.Broker, want map[string]string) {
+	t.Helper()
+	for path, pattern := range want {
+		if got := readPage(t, b, path); !harness.Matches(pattern, got) {
+			t.Errorf("%s: %s\nwant %s", path, got, pattern)
+		}
+	}
 }

@@ -56,7 +56,7 @@ func TestStreamRequestsFailWhilePartitionIsOffline(t *testing.T) {
 		} {
 			wantAPIAnswer(t, nc, request, `…"err_code":10118…`)
 		}
-		wantAPIAnswer(t, nc, "STREAM.LIST", `…"streams":[{"config":{"name":"other"…"missing":["S"]}`)
+		wantAPIAnswer(t, nc, "STREAM.LIST", `…"streams":[{"config":{"name":"S"…"offline":true…{"config":{"name":"other"…"missing":["S"]}`)
 		page, err := coordinator.HTTPClient().Get("http://" + coordinator.HTTP + "/jsz")
 		scenario.Must(t, err)
 		defer page.Body.Close()

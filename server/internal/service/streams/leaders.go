@@ -19,8 +19,9 @@ func ServerName(id int32) string { return fmt.Sprintf("trunkline-%d", id) }
 // of the leader, and take every server for the leader if there is no ClusterInfo.
 type ClusterInfo struct {
 	Name     string     `json:"name"`
-	Leader   string     `json:"leader,omitempty"`   // empty: there is none
-	Replicas []PeerInfo `json:"replicas,omitempty"` // the followers of a stream
+	Group    string     `json:"raft_group,omitempty"` // only in JSZ
+	Leader   string     `json:"leader,omitempty"`     // empty: there is none
+	Replicas []PeerInfo `json:"replicas,omitempty"`   // the followers of a stream
 }
 
 // PeerInfo describes a follower.

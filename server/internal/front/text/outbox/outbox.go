@@ -72,6 +72,18 @@ type sent struct {
 	messages int64
 	content  int64 // bytes of the headers and payloads of messages
 	bytes    int64 // all bytes
+
+	timed       int64     // value of messages at lastMessage
+	lastMessage time.Time // time of the last write that followed a new message
+}
+
+// addWrite counts a write to the socket. It reads the clock once for all messages of that write.
+func (s *sent) addWrite(bytes int64) {
+	s.bytes += bytes
+	if s.timed != s.messages {
+		s.timed = s.messages
+		s.lastMessage = time.Now()
+	}
 }
 
 // Sent counts what was sent, and what is pending.
@@ -80,13 +92,18 @@ type Sent struct {
 	Content  int64 // bytes of the headers and payloads of messages
 	Bytes    int64 // all bytes
 	Pending  int   // bytes that wait to be sent
+
+	LastMessage time.Time // zero before the first message
 }
 
 // Sent counts what was sent.
 func (b *Outbox) Sent() Sent {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return Sent{Messages: b.sent.messages, Content: b.sent.content, Bytes: b.sent.bytes, Pending: len(b.buf) + b.pending.sending}
+	return Sent{
+		Messages: b.sent.messages, Content: b.sent.content, Bytes: b.sent.bytes, Pending: len(b.buf) + b.pending.sending,
+		LastMessage: b.sent.lastMessage,
+	}
 }
 
 // pending counts the memory in use for this connection in addition to buf and held.

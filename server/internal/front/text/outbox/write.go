@@ -59,7 +59,7 @@ func (b *Outbox) Write(nc net.Conn) error {
 		sent, err := b.send(nc, out)
 		b.mu.Lock()
 		b.live.sending, b.pending.sending = 0, 0
-		b.sent.bytes += int64(sent)
+		b.sent.addWrite(int64(sent))
 		b.countLocked()
 		if err != nil {
 			b.dead = true
@@ -104,7 +104,7 @@ func (b *Outbox) trySendLocked() (isEmpty bool) {
 	if sent > 0 {
 		b.buf = append(b.buf[:0], b.buf[sent:]...)
 		b.begun = len(b.buf) > 0
-		b.sent.bytes += int64(sent)
+		b.sent.addWrite(int64(sent))
 		b.live.queued = min(b.live.queued, len(b.buf))
 		b.countLocked()
 		b.freeLocked()
@@ -228,7 +228,7 @@ func (b *Outbox) writePiecesLocked(nc net.Conn) error {
 	Release(pieces)
 	b.mu.Lock()
 	a.pieces = nil
-	b.sent.bytes += size
+	b.sent.addWrite(size)
 	if err != nil {
 		b.dead = true
 		b.freeLocked()

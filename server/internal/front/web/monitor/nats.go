@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"strconv"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/server/internal/front/natsmonitor"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
@@ -30,7 +31,7 @@ func natsPages(m *natsmonitor.Monitor) map[string]natsPage {
 		"/connz": func(q query, c *service.Client) (any, *fault) {
 			o := natsmonitor.ConnzOptions{
 				Page: q.page(), Sort: q.FormValue("sort"), ID: uint64(q.number("cid")), User: q.FormValue("user"), Account: q.FormValue("acc"),
-				Subject: q.FormValue("filter_subject"), Subscriptions: q.has("subs"),
+				Subject: q.FormValue("filter_subject"), Subscriptions: q.has("subs"), Details: strings.EqualFold(q.FormValue("subs"), "detail"),
 			}
 			if q.FormValue("state") == "closed" {
 				o.State = natsmonitor.Closed
@@ -44,7 +45,7 @@ func natsPages(m *natsmonitor.Monitor) map[string]natsPage {
 		"/jsz": func(q query, c *service.Client) (any, *fault) {
 			page, failure := m.Jsz(q.Context(), c, natsmonitor.JszOptions{
 				Accounts: q.has("accounts"), Streams: q.has("streams"), Consumers: q.has("consumers"), Config: q.has("config"),
-				OnlyLed: q.has("stream-leader-only"),
+				OnlyLed: q.has("stream-leader-only"), Account: q.FormValue("acc"), Offset: q.number("offset"), Groups: q.has("raft"),
 			})
 			if page.Meta != nil { // with cluster_size, KEDA would search the other brokers for the leader, although each has all numbers
 				page.Meta.Size = 0
