@@ -99,7 +99,7 @@ func (l *Log) propose(ctx context.Context, age time.Duration, bytes int64, limit
 // A log on disk keeps what Retention.Keeps says, and one in memory its newest batch.
 //
 // A segment that was written under a higher limit can be much longer than the rule allows now. Then only its oldest
-// records are deleted, and the file stays until newer records fill the limit.
+// records are deleted; shrinkOversized frees their space.
 func (l *Log) keepNewest(ctx context.Context, r Retention) record.Offset {
 	const none = math.MaxInt64
 	inMemory := l.dir.pinned()
@@ -221,13 +221,16 @@ func (l *Log) Trim(ctx context.Context, to record.Offset) (record.Offset, error)
 	return start, nil
 }
 
-// shrinkOversized rewrites the first segment without the batches below start, if the disk is full and the log is above
-// its size limit. The copy must fit into the store's reserve. While the disk has room, the copy is not worth its cost.
+// shrinkBytesMax limits the copy that shrinkOversized makes, because the trim waits for it.
+const shrinkBytesMax = 64 << 20
+
+// shrinkOversized rewrites the first segment without the batches below start, if the log is above its size limit. While the
+// disk has room, that must at least halve the segment. On a full disk, the copy must fit into the store's reserve.
 func (l *Log) shrinkOversized(ctx context.Context, start record.Offset) error {
 	l.mu.Lock()
 	isOversized := l.set.Retention != nil && l.bytesLocked() > l.set.Retention.BytesMax()
 	l.mu.Unlock()
-	if !isOversized || l.dir.Healthy() == nil || !l.Compacts() {
+	if !isOversized || !l.Compacts() {
 		return nil
 	}
 	segments := l.Segments()
@@ -235,6 +238,16 @@ func (l *Log) shrinkOversized(ctx context.Context, start record.Offset) error {
 		return nil
 	}
 	first := segments[0]
+	oldest, err := l.Extent(ctx, start, first.Next, 1)
+	if err != nil {
+		return err
+	}
+	oldest.Release()
+	keptBytes := first.Bytes - oldest.position
+	isWorthwhile := keptBytes <= first.Bytes/2 || l.dir.Healthy() != nil
+	if keptBytes > shrinkBytesMax || !isWorthwhile {
+		return nil
+	}
 	return l.Replace(ctx, first.Base, first.Next, func(w io.Writer) error {
 		kept, err := l.Extent(ctx, start, first.Next, first.Bytes)
 		if err != nil {

@@ -106,8 +106,7 @@ func TestRetentionOfDeletedLogDoesNothing(t *testing.T) {
 	}
 }
 
-// The first segment was written before the limit was set, and exceeds it. Its oldest records are deleted at once, and
-// its file only when the newer records alone reach the limit.
+// The first segment was written before the limit was set, and exceeds it. Its oldest records are deleted at once.
 func TestLoweredRetentionKeepsTheNewestRecords(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1<<30)
@@ -126,13 +125,34 @@ func TestLoweredRetentionKeepsTheNewestRecords(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if left := l.End() - start; left < 180 || left > 250 {
+		if left := l.End() - start; left < 180 || left > 260 { // the store does not know the size of the active segment yet
 			t.Fatalf("records [%d, %d) are left", start, l.End())
 		}
 		mustAdd(t, l, strings.Repeat("x", 1000))
 	}
 	if s := l.Stats(); s.LogStart < 300 || s.Bytes > 250_000 {
 		t.Errorf("in the end %+v", s)
+	}
+}
+
+func TestLoweredRetentionFreesTheSpaceOfALongSegment(t *testing.T) {
+	b := newBench(t)
+	l := b.open(true, 1<<30)
+	for range 999 {
+		mustAdd(t, l, strings.Repeat("x", 1000))
+	}
+	mustAdd(t, l, "newest")
+	keep := logdir.Retention{Bytes: 100 << 10}
+	if err := errors.Join(l.Alter(logdir.Settings{SegmentBytes: 1 << 30, Retention: &keep}), l.RollAged(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	start, err := l.Expire(t.Context(), 0, keep.Bytes, l.End())
+	if s := l.Stats(); err != nil || s.Bytes < keep.Bytes || s.Bytes > keep.BytesMax() {
+		t.Fatalf("%+v, %v", s, err)
+	}
+	b.restartStore()
+	if got := read(t, l, start); len(got) != int(l.End()-start) || got[len(got)-1] != "newest" {
+		t.Errorf("read %d records from offset %d", len(got), start)
 	}
 }
 

@@ -367,6 +367,11 @@ func TestLoweredSizeLimitKeepsTheNewestRecordsOnAFullDisk(t *testing.T) {
 		if got := len(readKept(t, b, "t")); got != 1 {
 			t.Errorf("%d records stay with the lower limit", got)
 		}
+		b.Kill()
+		b.Start()
+		if got := len(readKept(t, b, "t")); got != 1 {
+			t.Errorf("%d records stay after a restart", got)
+		}
 	})
 }
 
