@@ -67,6 +67,11 @@ func (d *Report) groups(ctx context.Context) {
 		d.group = g.Name
 		name := g.Name
 		g.Name = group.Display(name)
+		if g.Damage != "" {
+			d.Fail("groups", "note its offsets with trunkline group lag "+g.Name+", delete it with trunkline group rm "+g.Name+", and create it again",
+				"%s is not served, because its stored settings cannot be read: %s", g.Name, g.Damage)
+			continue
+		}
 		if g.Members == 0 && len(d.copies) > 0 && d.readsOnlyCopies(lagOf(name)) { // its members are at the source
 			continue
 		}

@@ -85,6 +85,9 @@ func (r *Records) Extend(now time.Time, off record.Offset, attempt int) bool {
 	}
 	o.due = r.expect(now.Add(r.rules.wait(attempt)))
 	r.open.set(off, o)
+	if o.isStored {
+		r.retried = append(r.retried, off)
+	}
 	if l := r.members.load(o.consumer); l != nil {
 		l.activeAt = r.members.timeline.nanos(now)
 		l.holdUntil = max(l.holdUntil, r.members.timeline.nanos(now.Add(l.hold)))
@@ -190,7 +193,7 @@ func (r *Records) again(now time.Time, off record.Offset, delay time.Duration, c
 	o.due = 0
 	if delay > 0 {
 		o.state = Delayed
-		o.due = r.expect(now.Add(delay))
+		o.due = r.expect(now.Add(min(delay, Forever)))
 	}
 	r.open.set(off, o)
 	if delay <= 0 {
@@ -203,7 +206,11 @@ func (r *Records) fail(off record.Offset, o openRecord, cause string) {
 	o.state = InFlight
 	o.consumer = 0
 	o.due = 0
+	o.isPrepared = false
 	r.open.set(off, o)
+	if o.isJetStream {
+		r.retried = append(r.retried, off)
+	}
 	r.failures = append(r.failures, Failure{off, o.attempts, cause})
 }
 

@@ -35,6 +35,8 @@ type consumerLoad struct {
 	window   int  // with Short: how many records it may have in flight
 	limited  bool // it could have got a record, but had window of them
 	calm     int  // records that it has finished since window was too small
+
+	isJetStream bool
 	pace
 	fetcher
 }

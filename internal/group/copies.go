@@ -30,6 +30,7 @@ func (r *Records) Redrive(off record.Offset, key uint64, from Copy, deleted bool
 		return false
 	}
 	if deleted {
+		delete(r.earlier, off)
 		r.revive(off, key)
 	} else {
 		r.Reopen(off, key)
@@ -127,11 +128,18 @@ func (r *Records) keepCopied(start record.Offset) {
 	}
 }
 
-// passOver finishes offsets at which the log has no records. Those with copies stay open.
+// passOver finishes offsets at which the reader has found no records. Those with copies stay open. So do those that were
+// opened before they were read, because the filter may have changed since their delivery.
 func (r *Records) passOver(one Range) {
 	for off := range r.copies {
 		if _, open := r.open.get(off); !open && off >= one.From && off < one.To && !r.isPassed(off) {
 			r.revive(off, 0)
+		}
+	}
+	for _, off := range r.open.offsetsIn(Range{From: one.From, To: min(one.To, r.reached)}) {
+		if _, copied := r.copies[off]; !copied {
+			r.finishRange(Range{From: one.From, To: off})
+			one.From = off + 1
 		}
 	}
 	r.finishRange(one)

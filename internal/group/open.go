@@ -107,6 +107,19 @@ func (r *openRecords) offsets() []record.Offset {
 	return all
 }
 
+// offsetsIn returns the offsets of the open records in a range, ascending.
+func (r *openRecords) offsetsIn(one Range) (all []record.Offset) {
+	if one.To-one.From > record.Offset(r.count) {
+		return slices.DeleteFunc(r.offsets(), func(off record.Offset) bool { return off < one.From || off >= one.To })
+	}
+	for off := one.From; off < one.To; off++ {
+		if _, ok := r.get(off); ok {
+			all = append(all, off)
+		}
+	}
+	return all
+}
+
 // Open returns how many records were read and are not done.
 func (r *Records) Open() int { return r.open.count }
 

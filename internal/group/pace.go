@@ -29,6 +29,8 @@ const (
 	limitStart = 16
 	// limitMin is added to the records that a member finishes in one period.
 	limitMin = 4
+	// limitMax ends the growth of the limit of a member without reports.
+	limitMax = 100_000
 	// periodMin is the time for which a member gets records in advance. A period also includes twice the time for one
 	// record, so that the limit grows as long as a member processes its records concurrently.
 	periodMin = 500 * time.Millisecond
@@ -76,6 +78,7 @@ func (c *Consumers) noteDelivery(now int64, o *openRecord, hold time.Duration) {
 	if l == nil {
 		return
 	}
+	o.isJetStream = l.isJetStream
 	if l.ahead() == 0 {
 		l.activeAt = now
 	}
@@ -126,7 +129,7 @@ func (c *Consumers) Tick(at time.Time) {
 			l.fastest = 0
 			l.periodAt = now
 		case l.ahead() >= l.limit && now-l.activeAt >= int64(batchWait)+2*l.fastest:
-			l.limit = min(2*l.limit, inFlightMaxLimit)
+			l.limit = min(2*l.limit, limitMax)
 			l.activeAt = now
 		}
 	}

@@ -15,18 +15,27 @@ type Consumer int64
 type Rules struct {
 	Explicit bool            // members acknowledge each record; otherwise a record is done when it was sent
 	AckWait  time.Duration   // time for the acknowledgement of a record; 0: no limit
-	Backoff  []time.Duration // the same for the first deliveries of a record; the last one also counts for later ones
+	Backoff  []time.Duration // the same for the first deliveries of a record; the last one also counts for later ones. A first 0: no limit
 	// DeliverMax is how often a record is delivered before it is given up; 0: no limit.
 	DeliverMax int
 	KeyOrder   bool // a record waits until the earlier ones with its key are done
 }
 
-// wait returns how long the acknowledgement of a delivery may take.
+// Forever is as good as any longer wait, and can be added to the present time without an overflow.
+const Forever = 100 * 365 * 24 * time.Hour
+
+// wait returns how long the acknowledgement of a delivery may take. Timers have a resolution of a millisecond.
 func (r *Rules) wait(attempt int) time.Duration {
+	first := r.AckWait
+	wait := first
 	if len(r.Backoff) > 0 {
-		return r.Backoff[min(max(attempt, 1), len(r.Backoff))-1]
+		first = r.Backoff[0]
+		wait = r.Backoff[min(max(attempt, 1), len(r.Backoff))-1]
 	}
-	return r.AckWait
+	if first == 0 {
+		return Forever
+	}
+	return min(max(wait, time.Millisecond), Forever)
 }
 
 // RecordState is the state of one record in a group.
@@ -45,14 +54,19 @@ const (
 type openRecord struct {
 	state     RecordState
 	suspicion Suspicion
-	doubtful  bool     // if this delivery is not acknowledged, another record may be the cause
-	consumer  Consumer // that has it in flight; 0: none
-	attempts  int      // deliveries so far
-	due       int64    // nanoseconds since the epoch; 0: never. Without pointers the map costs the garbage collector nothing
-	key       uint64   // 0: the record has no key
-	number    uint64   // of the delivery among those of the group
-	first     uint64   // number of its first delivery; 0: there was none since r was created
-	sequence  int64    // of the delivery among those of the member
+	doubtful  bool // if this delivery is not acknowledged, another record may be the cause
+
+	isJetStream bool // its newest delivery went to a JetStream client, see jetstream.go
+	isStored    bool // the stored state counts the delivery that is in flight
+	isPrepared  bool // the stored state counts the next delivery
+
+	consumer Consumer // that has it in flight; 0: none
+	attempts int      // deliveries so far
+	due      int64    // nanoseconds since the epoch; 0: never. Without pointers the map costs the garbage collector nothing
+	key      uint64   // 0: the record has no key
+	number   uint64   // of the delivery among those of the group
+	first    uint64   // number of its first delivery; 0: there was none since r was created
+	sequence int64    // of the delivery among those of the member
 }
 
 // Failure is a record that was given up.
@@ -102,10 +116,12 @@ func NewRecords(rules Rules, members *Consumers, position record.Offset, done Ra
 	return r
 }
 
-// SetRules changes the rules for later deliveries. Explicit and KeyOrder must stay.
+// SetRules changes the rules for later deliveries, and for those to JetStream's clients. Explicit and KeyOrder must stay.
 func (r *Records) SetRules(rules Rules) {
 	waiting := slices.Concat(r.ready, r.suspects)
+	before := r.rules
 	r.rules = rules
+	r.followRules(before)
 	r.ready = nil
 	r.suspects = nil
 	for _, off := range waiting { // DeliverMax decides which are suspects
@@ -196,6 +212,10 @@ func (r *Records) Read(off record.Offset, key uint64) (deliver bool) {
 	if r.isPassed(off) {
 		return false
 	}
+	if o, isOpen := r.open.get(off); isOpen { // see SetRetries
+		r.admit(off, o, key)
+		return false
+	}
 	return r.resume(off, key)
 }
 
@@ -228,6 +248,7 @@ func (r *Records) Reopen(off record.Offset, key uint64) bool {
 		r.done = r.done.Remove(off)
 	}
 	r.unsaved = r.unsaved.Remove(off)
+	delete(r.earlier, off)
 	if off < r.next && r.admit(off, openRecord{}, key) {
 		r.offer(off)
 	}
@@ -255,14 +276,13 @@ func (r *Records) Deliver(now time.Time, off record.Offset, to Consumer) (attemp
 	o.state = InFlight
 	o.consumer = to
 	o.doubtful = false
+	o.isStored = o.isPrepared
+	o.isPrepared = false
 	o.attempts++
 	r.members.noteDelivery(r.members.timeline.nanos(now), &o, r.holdFor(&o))
 	o.first = cmp.Or(o.first, o.number)
-	if r.stopping {
-		r.retried = append(r.retried, off)
-	}
-	if wait := r.rules.wait(o.attempts); r.rules.Explicit && wait > 0 {
-		o.due = r.expect(now.Add(wait))
+	if r.rules.Explicit {
+		o.due = r.expect(now.Add(r.rules.wait(o.attempts)))
 	}
 	r.open.set(off, o)
 	return o.attempts
@@ -276,18 +296,23 @@ func (r *Records) Attempts(off record.Offset) int {
 
 // Return makes Again return a record that Read has allowed to be delivered, because no member could take it.
 func (r *Records) Return(off record.Offset) {
-	if o, ok := r.open.get(off); ok && o.state == Available {
+	if r.IsOpen(off) {
 		r.offer(off)
 	}
 }
 
-// offer adds a record to those that can be delivered again.
+// offer adds an available record to those that can be delivered again, or gives it up.
 func (r *Records) offer(off record.Offset) {
-	if r.reserved[off] != 0 {
+	o, _ := r.open.get(off)
+	if r.reserved[off] != 0 || o.state != Available {
+		return
+	}
+	if r.isExhausted(&o) {
+		r.fail(off, o, "it has had max_deliver deliveries")
 		return
 	}
 	list := &r.ready
-	if r.IsSuspect(off) {
+	if r.isSuspect(&o) {
 		list = &r.suspects
 	}
 	if i, found := slices.BinarySearch(*list, off); !found {

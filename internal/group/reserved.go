@@ -51,6 +51,8 @@ func (r *Records) Reserve(off record.Offset, holder Holder) {
 	o.consumer = 0
 	o.due = 0
 	o.suspicion = Unsuspected
+	o.isJetStream = false // an abort leads to another delivery, even beyond DeliverMax
+	o.isPrepared = false
 	r.open.set(off, o)
 }
 

@@ -11,8 +11,9 @@ import (
 // Retry is the stored state of a record that was delivered and is not done.
 type Retry struct {
 	Attempts  int
-	Until     time.Time // end of its delay; zero: it has none
+	Until     time.Time // end of its delay, or with PhaseWorking its deadline; zero: it has none
 	Suspicion Suspicion
+	Phase     Phase
 }
 
 // retries is the part of Records that outlasts a restart, beside the records that are done.
@@ -20,17 +21,35 @@ type retries struct {
 	earlier  map[record.Offset]Retry // of records that were delivered before r was created, and not read since
 	retried  []record.Offset         // records whose Retry has changed since the last call of Retried
 	reached  record.Offset           // end of the records that were done or delivered before r was created
-	stopping bool                    // see CountInFlight
+	prepared []record.Offset         // includes all records with isPrepared
 }
 
-// SetRetries sets the records that were delivered in vain before r was created.
+// SetRetries sets the records that were delivered before r was created. Those with a phase are opened at once, so that
+// their deadlines and the reports of their clients apply before they are read.
 func (r *Records) SetRetries(all map[record.Offset]Retry) {
 	r.earlier = all
-	for off := range all {
-		if !IsSpare(off) {
-			r.reached = max(r.reached, off+1)
+	for _, off := range slices.Sorted(maps.Keys(all)) {
+		r.reach(off)
+		if all[off].Phase != NoPhase && !r.isPassed(off) && !r.IsOpen(off) {
+			r.revive(off, 0)
 		}
 	}
+}
+
+// reach notes that a record was delivered before r was created.
+func (r *Records) reach(off record.Offset) {
+	if !IsSpare(off) {
+		r.reached = max(r.reached, off+1)
+	}
+}
+
+// End returns the offset from which r has no state of any record.
+func (r *Records) End() record.Offset {
+	end := max(r.Next(), r.reached)
+	if len(r.done) > 0 {
+		return max(end, r.done[len(r.done)-1].To)
+	}
+	return end
 }
 
 // DeliveredBefore returns an offset below which all records were delivered before r was created. That follows from the
@@ -55,20 +74,35 @@ func (r *Records) Retried(all bool) map[record.Offset]Retry {
 		r.retried = r.open.offsets()
 	}
 	for _, off := range r.retried {
-		o, _ := r.open.get(off)
-		one := Retry{Attempts: o.attempts, Suspicion: o.suspicion}
-		switch {
-		case o.state == Delayed:
-			one.Until = r.members.timeline.timeAt(o.due)
-		case o.state == InFlight && (!r.stopping || r.members.isFetcher(o.consumer)):
-			one.Attempts--
-		}
-		if one.Attempts > 0 {
+		o, isOpen := r.open.get(off)
+		if one := r.retryOf(&o); one.Attempts > 0 || isOpen && !all { // a change to 0 withdraws a prepared delivery
 			found[off] = one
 		}
 	}
 	r.retried = nil
 	return found
+}
+
+func (r *Records) retryOf(o *openRecord) Retry {
+	one := Retry{Attempts: o.attempts, Suspicion: o.suspicion}
+	if o.isJetStream {
+		one.Phase = PhaseWaiting
+	}
+	switch {
+	case o.isPrepared:
+		return Retry{Attempts: o.attempts + 1, Until: r.members.timeline.timeAt(o.due), Phase: PhaseWorking}
+	case o.state == Delayed:
+		one.Until = r.members.timeline.timeAt(o.due)
+	case o.state != InFlight:
+	case o.isJetStream && o.consumer == 0:
+		one.Phase = PhaseGivenUp
+	case !o.isStored:
+		one.Attempts--
+	case o.isJetStream:
+		one.Phase = PhaseWorking
+		one.Until = r.members.timeline.timeAt(o.due)
+	}
+	return one
 }
 
 // Retries returns what Retried(true) does, but leaves the changes for the next call of Retried.
@@ -78,12 +112,16 @@ func (r *Records) Retries() map[record.Offset]Retry {
 	return r.Retried(true)
 }
 
-// CountInFlight makes Retried count the deliveries in flight, too, from now on. Call it before a planned stop. At other
-// times it would cost an entry for each delivery. Deliveries to fetchers are never counted.
+// CountInFlight makes Retried count the deliveries that are in flight now. Call it before a planned stop. At other times it
+// would cost an entry for each delivery. Deliveries to fetchers are never counted.
 func (r *Records) CountInFlight() {
-	if r.rules.Explicit {
-		r.stopping = true
-		r.retried = r.open.offsets()
+	for _, off := range r.open.offsets() {
+		o, _ := r.open.get(off)
+		if r.rules.Explicit && o.state == InFlight && !o.isStored && !r.members.isFetcher(o.consumer) {
+			o.isStored = true
+			r.open.set(off, o)
+			r.retried = append(r.retried, off)
+		}
 	}
 }
 
@@ -98,10 +136,23 @@ func (r *Records) resume(off record.Offset, key uint64) (deliver bool) {
 		r.admit(off, openRecord{state: Reserved, attempts: max(stored.Attempts, 1)}, key)
 		return false
 	}
-	if !r.admit(off, openRecord{attempts: stored.Attempts, suspicion: stored.Suspicion}, key) {
+	return r.restore(off, stored, key)
+}
+
+// restore gives an open record a stored state, and returns whether it can be delivered now.
+func (r *Records) restore(off record.Offset, stored Retry, key uint64) (deliver bool) {
+	if !r.admit(off, openRecord{attempts: stored.Attempts, suspicion: stored.Suspicion, isJetStream: stored.Phase != NoPhase}, key) {
 		return false
 	}
 	switch o, _ := r.open.get(off); {
+	case stored.Phase == PhaseGivenUp:
+		r.fail(off, o, CauseStored)
+	case stored.Phase == PhaseWorking:
+		o.state = InFlight
+		o.consumer = formerMember
+		o.isStored = true
+		o.due = r.expect(stored.Until)
+		r.open.set(off, o)
 	case !stored.Until.IsZero():
 		o.state = Delayed
 		o.due = r.expect(stored.Until)

@@ -1,8 +1,10 @@
 package group
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -33,7 +35,7 @@ const (
 // RecordSettings apply to groups that share records.
 type RecordSettings struct {
 	Rules
-	InFlightMax int    // records in flight in the group
+	InFlightMax int    // records in flight in the group, or Unlimited
 	DeadLetter  string // topic for records that were given up; empty: none
 	Filter      string // patterns of the subjects to deliver, joined by commas; empty: all
 }
@@ -50,11 +52,13 @@ const (
 const (
 	ackWaitDefault     = 30 * time.Second
 	inFlightMaxDefault = 1000
-	inFlightMaxLimit   = 100_000 // each costs some hundred bytes
 	// queueInactive is how long a group exists without members if a queue subscription has created it. A program that uses
 	// random queue names must not fill the server.
 	queueInactive = 7 * 24 * time.Hour
 )
+
+// Unlimited is the InFlightMax of a group without such a limit.
+const Unlimited = math.MaxInt
 
 // DefaultSettings returns the settings of a group that JOIN creates.
 func DefaultSettings() Settings {
@@ -74,17 +78,17 @@ func QueueSettings() Settings {
 var settingTexts = map[string]string{
 	"share":              "partitions or records",
 	"start":              "earliest or latest",
-	"inactive_threshold": "-1 (forever), or a time of at least 1s such as 7d",
+	"inactive_threshold": "-1 (forever), or a time above 0 such as 7d",
 	SessionSetting:       "default, or a time from 1s to 1h",
 	HeartbeatSetting:     "default, or a time from 100ms to 1m",
 	"ack":                "none or explicit",
-	"ack_wait":           "a time from 10ms to 24h, such as 30s",
-	"backoff":            "none, or up to 100 times from 10ms to 24h, joined by commas",
-	"max_deliver":        "-1 (no limit), or 1 to 1000000",
+	"ack_wait":           "a time above 0, such as 30s",
+	"backoff":            "none, or up to 10000 times joined by commas",
+	"max_deliver":        "-1 (no limit), or a number above 0",
 	"dead_letter":        "the name of a topic, or nothing",
-	"max_ack_pending":    "1 to 100000",
+	"max_ack_pending":    "-1 (no limit), or a number above 0",
 	"order":              "none or key",
-	"filter":             "up to 100 subjects or patterns joined by commas, such as sensors.*.temp, or nothing",
+	"filter":             "up to 10000 subjects or patterns (200KiB in all) joined by commas, such as sensors.*.temp, or nothing",
 }
 
 // Set changes a setting. A BAD_SETTING error lists the allowed values. Call Check when all are set.
@@ -107,7 +111,7 @@ func (s *Settings) Set(key, value string) *errcode.Error {
 			return nil
 		}
 		d, err := address.ParseDuration(value)
-		valid = err == nil && d >= time.Second
+		valid = err == nil && d > 0
 		if valid {
 			s.Inactive = d
 		}
@@ -119,15 +123,13 @@ func (s *Settings) Set(key, value string) *errcode.Error {
 		valid = value == "none" || value == "explicit"
 		s.Records.Explicit = value == "explicit"
 	case "ack_wait":
-		s.Records.AckWait, valid = parseWait(value)
+		d, err := address.ParseDuration(value)
+		s.Records.AckWait = d
+		valid = err == nil && d > 0
 	case "backoff":
 		s.Records.Backoff, valid = parseBackoff(value)
 	case "max_deliver":
-		if value == "-1" {
-			s.Records.DeliverMax = 0
-			return nil
-		}
-		valid = setNumber(&s.Records.DeliverMax, value, deliverMaxLimit)
+		s.Records.DeliverMax, valid = parseLimit(value, 0)
 	case "dead_letter":
 		valid = value == "" || address.ValidPlainTopic(value) == nil
 		s.Records.DeadLetter = value
@@ -136,9 +138,9 @@ func (s *Settings) Set(key, value string) *errcode.Error {
 		s.Records.KeyOrder = value == "key"
 	case "filter":
 		s.Records.Filter = value
-		valid = validFilter(value)
+		valid = !slices.ContainsFunc(s.Records.Patterns(), func(p string) bool { return !address.ValidSubject(p) })
 	case "max_ack_pending":
-		valid = setNumber(&s.Records.InFlightMax, value, inFlightMaxLimit)
+		s.Records.InFlightMax, valid = parseLimit(value, Unlimited)
 	default:
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("group setting %q is unknown", key[:min(len(key), 64)]),
 			"there are "+strings.Join(slices.Sorted(maps.Keys(settingTexts)), ", "))
@@ -149,18 +151,6 @@ func (s *Settings) Set(key, value string) *errcode.Error {
 	return nil
 }
 
-// filterMax is the number of patterns in a filter, and filterBytesMax their length together. Metadata values should be small.
-const (
-	filterMax      = 100
-	filterBytesMax = 2000
-)
-
-func validFilter(value string) bool {
-	patterns := strings.Split(value, ",")
-	return value == "" || len(patterns) <= filterMax && len(value) <= filterBytesMax &&
-		!slices.ContainsFunc(patterns, func(p string) bool { return !address.ValidSubject(p) })
-}
-
 // Patterns returns the patterns of Filter.
 func (r *RecordSettings) Patterns() []string {
 	if r.Filter == "" {
@@ -169,25 +159,21 @@ func (r *RecordSettings) Patterns() []string {
 	return strings.Split(r.Filter, ",")
 }
 
-func setNumber(to *int, value string, limit int) bool {
-	n, err := strconv.Atoi(value)
-	if err != nil || n < 1 || n > limit {
-		return false
+// MaxAckPending returns InFlightMax as clients write it.
+func (r *RecordSettings) MaxAckPending() int {
+	if r.InFlightMax == Unlimited {
+		return -1
 	}
-	*to = n
-	return true
+	return r.InFlightMax
 }
 
-const (
-	waitMin         = 10 * time.Millisecond
-	waitMax         = 24 * time.Hour
-	backoffMax      = 100
-	deliverMaxLimit = 1_000_000
-)
-
-func parseWait(value string) (time.Duration, bool) {
-	d, err := address.ParseDuration(value)
-	return d, err == nil && d >= waitMin && d <= waitMax
+// parseLimit parses a number above 0. For -1, it returns none.
+func parseLimit(value string, none int) (int, bool) {
+	if value == "-1" {
+		return none, true
+	}
+	n, err := strconv.Atoi(value)
+	return n, err == nil && n > 0
 }
 
 func parseBackoff(value string) ([]time.Duration, bool) {
@@ -196,8 +182,8 @@ func parseBackoff(value string) ([]time.Duration, bool) {
 	}
 	var all []time.Duration
 	for one := range strings.SplitSeq(value, ",") {
-		d, ok := parseWait(one)
-		if !ok || len(all) == backoffMax {
+		d, err := address.ParseDuration(one)
+		if err != nil {
 			return nil, false
 		}
 		all = append(all, d)
@@ -233,7 +219,7 @@ func (s *Settings) Check() *errcode.Error {
 	return s.Kafka.check(s.Share == SharePartitions || s.Records.Explicit)
 }
 
-// CheckFor returns an error if settings contradict each other, or if a group of this name cannot have them.
+// CheckFor returns an error unless a request may give a group of this name these settings. It includes CheckStorable.
 func (s *Settings) CheckFor(name string) *errcode.Error {
 	pattern, _, scoped := strings.Cut(name, ":")
 	switch letters := s.Records.DeadLetter; {
@@ -246,7 +232,7 @@ func (s *Settings) CheckFor(name string) *errcode.Error {
 	case letters != "" && scoped && pattern == letters:
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("group %s reads the topic %s itself", name, letters), "choose another dead-letter topic")
 	}
-	return s.Check()
+	return s.CheckStorable()
 }
 
 // ErrShareRecords returns the answer to a JOIN of a group whose members share records.
@@ -302,7 +288,7 @@ func (s *Settings) recordTexts() map[string]string {
 	all := map[string]string{
 		"ack": "none", "ack_wait": address.FormatDuration(r.AckWait), "backoff": formatBackoff(r.Backoff),
 		"max_deliver": "-1", "order": "none", "dead_letter": r.DeadLetter,
-		"max_ack_pending": strconv.Itoa(r.InFlightMax),
+		"max_ack_pending": strconv.Itoa(r.MaxAckPending()),
 	}
 	if r.Explicit {
 		all["ack"] = "explicit"
@@ -319,13 +305,16 @@ func (s *Settings) recordTexts() map[string]string {
 	return all
 }
 
-// ParseSettings parses key=value arguments or the result of Text. Missing settings keep their defaults.
-func ParseSettings(texts map[string]string) (Settings, *errcode.Error) {
-	s := DefaultSettings()
+// ParseSettings parses key=value arguments or the result of Text. Missing and invalid settings keep their defaults.
+func ParseSettings(texts map[string]string) (s Settings, fault *errcode.Error) {
+	s = DefaultSettings()
 	for _, key := range slices.Sorted(maps.Keys(texts)) {
-		if err := s.Set(key, texts[key]); err != nil {
-			return s, err
+		changed := s
+		err := changed.Set(key, texts[key])
+		if err == nil {
+			s = changed
 		}
+		fault = cmp.Or(fault, err)
 	}
-	return s, s.Check()
+	return s, cmp.Or(fault, s.Check())
 }

@@ -33,8 +33,11 @@ type isolation struct {
 	holdUntil int64
 }
 
-// holdMin is the first value of isolation.hold.
-const holdMin = 5 * time.Second
+// The bounds of isolation.hold.
+const (
+	holdMin = 5 * time.Second
+	holdMax = 24 * time.Hour
+)
 
 // A member that hangs looks like one that skips all records. It gets graceWaits times the time for an acknowledgement to
 // recover or be replaced, but at most graceMax. Waiting for ever would keep a series of bad records from being given up.
@@ -50,7 +53,7 @@ func (c *Consumers) isolate(l *consumerLoad, now int64, hold time.Duration) {
 		l.trial = l.sent + 1
 		l.hold = hold
 	case c.isReserved(l):
-		l.hold = min(2*l.hold, waitMax)
+		l.hold = min(2*l.hold, holdMax)
 	default:
 		l.hold = holdMin
 	}
@@ -122,7 +125,7 @@ func (r *Records) holdFor(o *openRecord) time.Duration {
 	case !r.isSuspect(o):
 		return 0
 	case o.attempts >= r.rules.DeliverMax: // only a failure without other records ends its deliveries
-		return max(r.rules.AckWait, holdMin)
+		return min(max(r.rules.AckWait, holdMin), Forever)
 	}
 	return holdMin
 }
@@ -143,7 +146,7 @@ func (r *Records) expire(now time.Time, off record.Offset, o openRecord) {
 			o.doubtful = true
 			o.suspicion = max(o.suspicion, Suspect)
 		} else if r.rules.DeliverMax > 0 && o.attempts >= r.rules.DeliverMax && l.graceUntil == 0 {
-			l.graceUntil = r.members.timeline.nanos(now.Add(min(graceWaits*r.rules.wait(o.attempts), graceMax)))
+			l.graceUntil = r.members.timeline.nanos(now.Add(graceWaits * min(r.rules.wait(o.attempts), graceMax/graceWaits)))
 		}
 		l.doubted = l.sent
 		r.members.setStalled(l, true)

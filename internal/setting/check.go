@@ -2,7 +2,10 @@ package setting
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 
+	"github.com/trunkline-mq/trunkline/internal/patterntree"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -54,15 +57,20 @@ func (t *Topic) CheckChange(name string, before *Topic) error {
 
 // CheckSubjects returns an error if t would record a subject that belongs to another topic, which has this name.
 func (t *Topic) CheckSubjects(name string, other *Topic) error {
+	var theirs patterntree.Tree[string]
+	for _, p := range other.Patterns() {
+		theirs.Add(p, p)
+	}
+	overlapping := make(map[string]bool)
 	for _, p := range t.Patterns() {
 		if !other.IsRecording() && address.Records(p, name) {
 			return errcode.New(errcode.NameCollision, fmt.Sprintf("%s is a topic of its own, which %s would match", name, p),
 				"choose other subjects, or delete that topic")
 		}
-		for _, theirs := range other.Patterns() {
-			if address.Overlap(p, theirs) {
-				return errcode.New(errcode.NameCollision, fmt.Sprintf("topic %s records %s, which overlaps with %s", name, theirs, p), "choose other subjects")
-			}
+		theirs.Collect(p, overlapping)
+		if len(overlapping) > 0 {
+			first := slices.Min(slices.Collect(maps.Keys(overlapping)))
+			return errcode.New(errcode.NameCollision, fmt.Sprintf("topic %s records %s, which overlaps with %s", name, first, p), "choose other subjects")
 		}
 	}
 	return nil

@@ -319,6 +319,11 @@ func (t *Topic) Patterns() []string {
 	return strings.Split(t.Subjects, ",")
 }
 
+// SubjectsNeedLevel11 reports whether a value of the setting subjects is too large for release 0.7.0.
+func SubjectsNeedLevel11(value string) bool {
+	return strings.Count(value, ",") >= 100 || len(value) > 3000
+}
+
 func readSubjects(t *Topic, value string) bool {
 	_, ok := address.ParseRecorded(value)
 	t.Subjects = value

@@ -1,11 +1,15 @@
 package address
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/patterntree"
+)
 
 // Bounds of the subjects that a topic records.
 const (
-	recordedMax      = 100
-	recordedBytesMax = 3000 // of all patterns: values in the metadata store should be below 4 KiB
+	recordedMax      = 2000
+	recordedBytesMax = 128 << 10 // of all patterns, so that the topic fits into one value of the metadata store
 )
 
 // ParseRecorded splits the value of the topic setting "subjects" into its patterns. It returns false if a topic cannot
@@ -18,15 +22,17 @@ func ParseRecorded(value string) (patterns []string, ok bool) {
 	if len(patterns) > recordedMax || len(value) > recordedBytesMax {
 		return nil, false
 	}
+	var earlier patterntree.Tree[int]
+	overlapping := make(map[int]bool)
 	for i, p := range patterns {
 		if !ValidSubject(p) || namesReserved(p) {
 			return nil, false
 		}
-		for _, other := range patterns[:i] {
-			if Overlap(p, other) {
-				return nil, false
-			}
+		earlier.Collect(p, overlapping)
+		if len(overlapping) > 0 {
+			return nil, false
 		}
+		earlier.Add(p, i)
 	}
 	return patterns, true
 }

@@ -28,6 +28,8 @@ type Group struct {
 
 	UnknownPartitions  int  `json:"unknown_partitions,omitempty"`   // partitions whose lag is unknown, and is missing in Lag
 	LettersExpireEarly bool `json:"letters_expire_early,omitempty"` // the topic for dead letters has a shorter retention than a source
+
+	Damage string `json:"damage,omitempty"` // why the stored settings cannot be read; such a group can only be deleted
 }
 
 // GroupInfo describes a group.

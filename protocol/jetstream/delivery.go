@@ -227,30 +227,41 @@ const (
 	Terminated                // never deliver it again
 )
 
-// ParseAck parses the payload of an acknowledgement: +ACK or nothing, -NAK [{"delay":ns}], +WPI, or +TERM [reason].
-// +NXT is +ACK, see CutNext. It returns false for any other payload.
+// ParseAck parses the payload of an acknowledgement: +ACK or nothing, -NAK [{"delay":ns}|duration], +WPI, or
+// +TERM [reason]. +NXT is +ACK, see CutNext. It returns false for any other payload.
 func ParseAck(payload []byte) (kind AckKind, delay time.Duration, reason string, ok bool) {
 	if _, next := CutNext(payload); next {
 		return Acked, 0, "", true
+	}
+	if option, isRefused := bytes.CutPrefix(payload, []byte("-NAK")); isRefused {
+		delay, err := parseDelay(bytes.TrimSpace(option))
+		return Refused, max(delay, 0), "", err == nil
 	}
 	word, rest, _ := bytes.Cut(payload, []byte{' '})
 	switch string(word) {
 	case "", "+ACK", "+OK":
 		return Acked, 0, "", true
-	case "-NAK":
-		var options struct {
-			Delay time.Duration `json:"delay"`
-		}
-		if rest = bytes.TrimSpace(rest); len(rest) > 0 && (json.Unmarshal(rest, &options) != nil || options.Delay < 0) {
-			return Refused, 0, "", false
-		}
-		return Refused, options.Delay, "", true
 	case "+WPI":
 		return InProgress, 0, "", true
 	case "+TERM":
 		return Terminated, 0, string(bytes.TrimSpace(rest)), true
 	}
 	return Acked, 0, "", false
+}
+
+// parseDelay parses the text after -NAK.
+func parseDelay(text []byte) (time.Duration, error) {
+	if len(text) == 0 {
+		return 0, nil
+	}
+	if text[0] != '{' {
+		return time.ParseDuration(string(text))
+	}
+	var options struct {
+		Delay time.Duration `json:"delay"`
+	}
+	err := json.Unmarshal(text, &options)
+	return options.Delay, err
 }
 
 // CutNext returns the request for messages that follows in an acknowledgement +NXT, and false for other payloads.

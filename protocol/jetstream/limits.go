@@ -91,7 +91,7 @@ type Stored struct {
 	Subject []byte
 	Rollup  Rollup
 	TTL     time.Duration // 0: none
-	Marker  bool          // the server has added it, see Marker
+	Marker  bool          // it reports a removal, so no marker follows when it expires
 
 	header, payload int // sizes as published
 }
@@ -119,7 +119,7 @@ func ReadStored(r *record.Record, topic []byte, allowed Allowed) Stored {
 			if ttl, ok := parseTTL(h.Value); ok {
 				m.TTL = ttl
 			}
-		case name == markerHeader:
+		case name == markerHeader, name == "KV-Operation" && string(h.Value) == "PURGE":
 			m.Marker = true
 		}
 	}

@@ -73,7 +73,7 @@ func All() []Setting {
 			Effect: "Whether a record keeps the client's timestamp (create), or gets the time when the server wrote it (append)."},
 		{Key: "duplicate.window", Default: "2m", Range: "at least 100ms, or 0 to disable",
 			Effect: "The deduplication window. Records with the same Nats-Msg-Id are stored only once within this time."},
-		{Key: "subjects", Range: "up to 100 comma-separated subjects or patterns that do not overlap, such as sensors.>",
+		{Key: "subjects", Range: "up to 2000 comma-separated subjects or patterns (128KiB in all) that do not overlap, such as sensors.>",
 			Effect: "The topic stores the messages that are published to these subjects, like a JetStream stream. " +
 				"Core NATS subscribers still receive the messages. Each record keeps its subject."},
 		{Key: "kafka", Range: "name=value pairs joined by &, in at most 2000 bytes",

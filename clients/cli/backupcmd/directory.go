@@ -27,6 +27,7 @@ const (
 	formatLevel7   = 3
 	formatLevel8   = 4
 	formatLevel9   = 5
+	formatLevel11  = 6
 )
 
 // Names in a backup directory.
@@ -65,6 +66,9 @@ type run struct {
 
 func (r *run) format() int {
 	switch {
+	case slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel11() }),
+		slices.ContainsFunc(r.Groups, func(g backup.Group) bool { return g.NeedsLevel11() }):
+		return formatLevel11
 	case slices.ContainsFunc(r.Users, backup.UserNeedsLevel9),
 		slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel9() }),
 		slices.ContainsFunc(r.Groups, func(g backup.Group) bool { return g.NeedsLevel9() }):
@@ -316,8 +320,8 @@ func readJSON(path string, into any) error {
 	}
 	var e envelope
 	switch err = json.Unmarshal(text, &e); {
-	case e.Format > formatLevel9:
-		return fmt.Errorf("%s has format %d, and this program reads %d; use a newer version", path, e.Format, formatLevel9)
+	case e.Format > formatLevel11:
+		return fmt.Errorf("%s has format %d, and this program reads %d; use a newer version", path, e.Format, formatLevel11)
 	case err == nil && (e.Format < 1 || crc32.Checksum(e.Content, castagnoli) != e.CRC):
 		err = errors.New("it fails its checksum")
 	case err == nil:

@@ -86,6 +86,9 @@ func (r *restoring) check(ctx context.Context, from *run) error {
 
 // neededLevel returns the highest level that a selected part of a run needs, and names that part. It may be 0.
 func (r *restoring) neededLevel(from *run) (level int, part string) {
+	if part := r.findPart(from, (*target).NeedsLevel11, (*backup.Group).NeedsLevel11, func(json.RawMessage) bool { return false }); part != "" {
+		return backup.Level11, part
+	}
 	if part := r.findPart(from, (*target).NeedsLevel9, (*backup.Group).NeedsLevel9, backup.UserNeedsLevel9); part != "" {
 		return backup.Level9, part
 	}

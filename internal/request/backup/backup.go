@@ -127,6 +127,7 @@ type Group struct {
 	Owner     string            `json:"owner,omitempty"`
 	Cluster   string            `json:"cluster,omitempty"`   // in which the references to owners are valid
 	Transient bool              `json:"transient,omitempty"` // it is deleted when it has no members and no positions
+	Damage    string            `json:"damage,omitempty"`    // why the server could not load the group; a restore keeps it in that state
 	State     State             `json:"state"`
 }
 
@@ -173,7 +174,8 @@ type Position struct {
 	Next    record.Offset      `json:"next"`
 	Skipped int64              `json:"skipped,omitempty"`
 	Done    [][2]record.Offset `json:"done,omitempty"`
-	Tried   [][4]int64         `json:"tried,omitempty"`
+	Tried   [][5]int64         `json:"tried,omitempty"`
+	Runs    [][2]int64         `json:"runs,omitempty"`
 	Copies  []Copies           `json:"copies,omitempty"`
 	Waiting group.Ranges       `json:"waiting,omitempty"` // in State.Redriven
 	// Metadata is from one of Kafka's clients. Its leader epoch is left out, because a restored log has other ones.
@@ -194,7 +196,10 @@ func (p *Position) Cut(end record.Offset) {
 	for i := range p.Done {
 		p.Done[i][1] = min(p.Done[i][1], end)
 	}
-	p.Tried = slices.DeleteFunc(p.Tried, func(t [4]int64) bool { return t[0] >= int64(end) && !group.IsSpare(record.Offset(t[0])) })
+	for i := range p.Runs {
+		p.Runs[i][1] = min(p.Runs[i][1], int64(end))
+	}
+	p.Tried = slices.DeleteFunc(p.Tried, func(t [5]int64) bool { return t[0] >= int64(end) && !group.IsSpare(record.Offset(t[0])) })
 }
 
 // RestoreTopic is the body of RESTORE BEGIN and RESTORE END.

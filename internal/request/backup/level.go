@@ -20,6 +20,9 @@ const Level8 = 8
 // Level9 follows the fifth release.
 const Level9 = 9
 
+// Level11 follows release 0.7.0. No backup needs level 10.
+const Level11 = 11
+
 // RestoreCheck is the result of RESTORE CHECK for a plan with a level. Versions before Level7 return none.
 type RestoreCheck struct {
 	Level    int      `json:"level"`
@@ -108,4 +111,13 @@ func (t *Topic) VoidUnknownSchedules() (mayHaveAny bool) {
 		}
 	}
 	return mayHaveAny
+}
+
+// NeedsLevel11 reports whether earlier versions refuse the subjects of a topic.
+func (t *Topic) NeedsLevel11() bool { return setting.SubjectsNeedLevel11(t.Settings["subjects"]) }
+
+// NeedsLevel11 reports whether earlier versions refuse the settings of a group.
+func (g *Group) NeedsLevel11() bool {
+	set, _ := group.ParseSettings(g.Settings) // the server reports invalid settings
+	return g.Damage != "" || set.Level11Setting() != ""
 }

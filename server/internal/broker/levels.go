@@ -126,6 +126,8 @@ func admit(name string, set *setting.Topic, stream json.RawMessage, need func(le
 			"use max_msgs_per_subject for a stream, and TOPIC ALTER for a compacted topic")
 	case set.Tier.IsOn && checkTierable(name, stream) != nil:
 		return checkTierable(name, stream)
+	case setting.SubjectsNeedLevel11(set.Subjects):
+		return need(Level11, "a topic with more than 100 subjects or 3000 bytes of subjects")
 	case options.Level9Feature() != "":
 		return need(Level9, options.Level9Feature())
 	case set.Tier.IsOn:

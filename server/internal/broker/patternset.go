@@ -2,17 +2,16 @@ package broker
 
 import (
 	"context"
-	"slices"
 	"sync"
 
-	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/internal/patterntree"
 )
 
 // patternSet holds subject patterns, so that no two holders have overlapping ones. The zero value is empty, and is safe
 // for concurrent use.
 type patternSet struct {
 	mu   sync.Mutex
-	held []*heldPatterns
+	held patterntree.Tree[*heldPatterns]
 }
 
 type heldPatterns struct {
@@ -33,7 +32,9 @@ func (s *patternSet) add(ctx context.Context, patterns []string) (release func()
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.held = slices.DeleteFunc(s.held, func(h *heldPatterns) bool { return h == own })
+		for _, p := range patterns {
+			s.held.Remove(p, own)
+		}
 		close(own.freed)
 	}
 }
@@ -42,13 +43,15 @@ func (s *patternSet) add(ctx context.Context, patterns []string) (release func()
 func (s *patternSet) tryAdd(own *heldPatterns) *heldPatterns {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, other := range s.held {
-		for _, p := range other.patterns {
-			if slices.ContainsFunc(own.patterns, func(q string) bool { return address.Overlap(p, q) }) {
-				return other
-			}
+	holders := make(map[*heldPatterns]bool)
+	for _, p := range own.patterns {
+		s.held.Collect(p, holders)
+		for other := range holders {
+			return other
 		}
 	}
-	s.held = append(s.held, own)
+	for _, p := range own.patterns {
+		s.held.Add(p, own)
+	}
 	return nil
 }

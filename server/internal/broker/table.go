@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/patterntree"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -15,7 +16,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/patterntree"
 )
 
 // Table has the newest versions of the served topics. Only changes of topics write to it, and lookups never wait for

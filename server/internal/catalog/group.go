@@ -3,9 +3,11 @@ package catalog
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/url"
 	"strconv"
 	"strings"
 
@@ -29,13 +31,19 @@ type Group struct {
 	Transient bool              `json:"transient,omitempty"` // one of Kafka's clients has created it, and it ends with its members and positions
 	TopicID   string            `json:"topic_id,omitempty"`  // with Consumer: of its stream; empty from earlier versions
 	Mirror    string            `json:"mirror,omitempty"`    // that has last copied the group, with its id, from another cluster
+	Damage    string            `json:"damage,omitempty"`    // why the stored value cannot be read; such a group can only be deleted
 	Volatile  bool              `json:"-"`                   // neither the group nor its progress is stored
 	Version   metadata.Version  `json:"-"`
+
+	storedKey string // set with Damage, because the name may not lead to the key
 }
 
 // key returns the group's key. Names of queue groups have bytes that keys cannot have, and dots: these are written as a dot
 // and two hex digits. A long name is replaced by its hash.
 func (g Group) key() string {
+	if g.storedKey != "" {
+		return g.storedKey
+	}
 	if group.IsLong(g.Name) {
 		return fmt.Sprintf("%slong.name-%x", groupsPrefix, sha256.Sum256([]byte(g.Name)))
 	}
@@ -59,24 +67,39 @@ func Groups(ctx context.Context, s metadata.Store) ([]Group, error) {
 	}
 	all := make([]Group, 0, len(snap.Entries))
 	for _, e := range snap.Entries {
-		g, err := decodeGroup(e)
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, g)
+		all = append(all, decodeGroup(e))
 	}
 	return all, nil
 }
 
-func decodeGroup(e metadata.Entry) (Group, error) {
+// decodeGroup sets Damage if the value is invalid. The name and the id then come from the key, unless they are intact.
+func decodeGroup(e metadata.Entry) Group {
 	g := Group{Version: e.Version}
-	if err := json.Unmarshal(e.Value, &g); err != nil {
-		return g, fmt.Errorf("read %s: %w", e.Key, err)
+	err := json.Unmarshal(e.Value, &g)
+	isIdentified := e.Key == g.key() && g.ID != ""
+	if err == nil && isIdentified {
+		return g
 	}
-	if e.Key != g.key() || g.ID == "" {
-		return g, fmt.Errorf("read %s: it is of group %.80q with id %.40q", e.Key, g.Name, g.ID)
+	if err == nil {
+		err = fmt.Errorf("it is of group %.80q with id %.40q", g.Name, g.ID)
 	}
-	return g, nil
+	if !isIdentified {
+		hash := sha256.Sum256([]byte(e.Key))
+		g = Group{Name: nameInKey(e.Key), ID: hex.EncodeToString(hash[:16]), Version: e.Version}
+	}
+	g.Damage = fmt.Sprintf("read %s: %v", e.Key, err)
+	g.storedKey = e.Key
+	return g
+}
+
+// nameInKey reverses Group.key. For the hash of a long name, it returns the end of the key.
+func nameInKey(key string) string {
+	escaped := strings.TrimPrefix(key, groupsPrefix)
+	name, err := url.PathUnescape(strings.ReplaceAll(escaped, ".", "%"))
+	if err != nil {
+		return escaped
+	}
+	return name
 }
 
 // CreateGroup adds a group. If one of that name exists, it returns that one and ErrExists.
@@ -90,11 +113,7 @@ func CreateGroup(ctx context.Context, s metadata.Store, g Group) (Group, error) 
 	if err != nil {
 		return g, fmt.Errorf("read group %s: %w", g.Name, err)
 	}
-	existing, err := decodeGroup(e)
-	if err != nil {
-		return g, err
-	}
-	return existing, ErrExists
+	return decodeGroup(e), ErrExists
 }
 
 // errNoGroup says that a group was deleted.
@@ -121,11 +140,10 @@ func groupVersion(ctx context.Context, s metadata.Store, g Group) (metadata.Vers
 	if err != nil {
 		return 0, fmt.Errorf("read group %s: %w", g.Name, err)
 	}
-	now, err := decodeGroup(e)
-	if err == nil && now.ID != g.ID {
-		err = errNoGroup
+	if decodeGroup(e).ID != g.ID {
+		return 0, errNoGroup
 	}
-	return now.Version, err
+	return e.Version, nil
 }
 
 func putGroup(ctx context.Context, s metadata.Store, g Group) (Group, error) {

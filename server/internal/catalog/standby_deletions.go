@@ -114,8 +114,7 @@ func presentID(ctx context.Context, s metadata.Store, kind, name string) (string
 		t, err := decode(e)
 		return t.ID, err
 	case kind == backup.DeletedGroup:
-		g, err := decodeGroup(e)
-		return g.ID, err
+		return decodeGroup(e).ID, nil
 	}
 	users, err := Users{}.with(metadata.Event{Entry: e})
 	if u := users.Holder(name); u != nil {

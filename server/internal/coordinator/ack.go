@@ -30,7 +30,7 @@ type Ack struct {
 }
 
 // Acknowledge applies an acknowledgement. One that comes too late is counted and has no other effect. It returns an
-// error if there is no such group.
+// error if there is no such group, and ErrMoved if the next coordinator has to apply it.
 func (c *Coordinator) Acknowledge(ctx context.Context, a *Ack) *errcode.Error {
 	g, err := c.groups.lookup(ctx, a.Of.Group)
 	if err != nil {
@@ -38,6 +38,9 @@ func (c *Coordinator) Acknowledge(ctx context.Context, a *Ack) *errcode.Error {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if c.env.isSuspended() {
+		return ErrMoved
+	}
 	if !g.hasSenderLocked() {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("group %s has no queue subscriptions", a.Of.Group), "commit offsets with COMMIT")
 	}
@@ -72,11 +75,11 @@ const deferredMax = 1 << 16
 // delivered their records, and this broker has not seen these records yet. The caller may not block.
 func (s *sender) deferLocked(a *Ack, records []deliveredRecord) bool {
 	env := s.group.env
-	if a.Of.Run == env.run || !env.broker.InCluster() {
+	p := s.findLocked(&a.Of)
+	if p == nil || a.Of.Run == p.runs.current || !env.broker.InCluster() {
 		return false
 	}
-	p := s.findLocked(&a.Of)
-	if p == nil || !slices.ContainsFunc(records, func(r deliveredRecord) bool { return s.isUnseenLocked(p, r.offset) }) {
+	if !slices.ContainsFunc(records, func(r deliveredRecord) bool { return s.isUnseenLocked(p, r.offset) }) {
 		return false
 	}
 	if len(s.deferred) == 0 {
@@ -135,15 +138,20 @@ func (s *sender) applyAllLocked(a *Ack, records []deliveredRecord) {
 	now := time.Now()
 	before := s.openingsLocked(p)
 	known := p != nil && s.group.set.Records.Explicit && a.Of.SameGeneration(p.stamp)
+	isForeign := false // the last report may be about another record than the one with its offset
+	isApplied := false
 	for _, r := range records {
 		a.Of.Offset = r.offset
 		a.Of.Attempt = r.attempt
-		if !known || !s.applyLocked(p, a, now) {
+		isForeign = p != nil && !p.hasRecordOf(a.Of.Run, r.offset) || p == nil && !s.isOfThisTermLocked(&a.Of)
+		isApplied = known && !isForeign && s.applyLocked(p, a, now)
+		if !isApplied {
 			s.counts.staleAcks++
 		} else if a.Kind == jetstream.Acked || p.records.Changed() {
 			s.changedLocked(p, now)
 		}
 	}
+	known = known && !isForeign
 	if known && (a.Kind == jetstream.Acked || a.Kind == jetstream.Terminated) {
 		s.counts.ackedAt = now
 	}
@@ -151,12 +159,14 @@ func (s *sender) applyAllLocked(a *Ack, records []deliveredRecord) {
 	if mayGiveUp {
 		s.giveUpLocked(p, now)
 	}
-	terminatesOld := a.Kind == jetstream.Terminated && a.Of.Run != s.group.env.run // for a delivery of an earlier term
+	isVoid := known && !isApplied && !s.acceptsLocked(p, a) && p.records.State(a.Of.Offset) != group.Done
 	switch {
 	case a.Stored == nil:
+	case isForeign && s.group.set.Records.Explicit:
+		a.Stored(errForeign)
 	case mayGiveUp && p.records.IsGivenUp(a.Of.Offset):
 		s.letters.awaitLocked(p, a)
-	case mayGiveUp && terminatesOld && p.records.State(a.Of.Offset) != group.Done:
+	case isVoid:
 		a.Stored(ErrMoved) // the record is delivered again
 	default:
 		s.saving.waiting = append(s.saving.waiting, a.Stored)
@@ -172,6 +182,26 @@ func (s *sender) applyAllLocked(a *Ack, records []deliveredRecord) {
 	if alwaysWakes || s.openingsLocked(p) != before {
 		s.signal()
 	}
+}
+
+var errForeign = errcode.New(errcode.StaleGeneration, "the group has not made this delivery, or its record was lost", "drop this delivery")
+
+// isOfThisTermLocked reports whether the sender has made a delivery, also if it has released the partition since.
+func (s *sender) isOfThisTermLocked(d *jetstream.Delivery) bool {
+	if p := s.findLocked(d); p != nil {
+		return d.Run == p.runs.current
+	}
+	t := s.group.env.topics.lookup(s.replies.streams[d.Stream])
+	return t != nil && d.Run == s.runIn(t.Meta.ID)
+}
+
+// acceptsLocked reports whether the kind of a report can apply. Other members than JetStream's clients lose their records
+// with the term, so only their +ACK counts afterwards.
+func (s *sender) acceptsLocked(p *sharedPartition, a *Ack) bool {
+	if a.Kind == jetstream.Acked || a.Of.Run == p.runs.current {
+		return true
+	}
+	return s.api.name != "" && p.records.Attempts(a.Of.Offset) > 0 || p.records.IsResumed(a.Of.Offset)
 }
 
 // openings are the reasons for which the goroutine has work after acknowledgements. While they stay the same, it need
@@ -264,6 +294,13 @@ func (k *Acks) Add(subject []byte) bool {
 	if of := &k.newest.Of; d.Partition != of.Partition || d.Generation != of.Generation || d.Run != of.Run {
 		k.Flush()
 	}
+	if env := k.group.env; len(k.records) == 0 {
+		env.gatherers.Add(1) // first, so that a suspension that begins now waits for the flush
+		if env.isSuspended() {
+			env.gatherers.Add(-1)
+			return false
+		}
+	}
 	k.newest.Of = d
 	k.records = append(k.records, deliveredRecord{d.Offset, d.Attempt})
 	return true
@@ -278,16 +315,21 @@ func (k *Acks) Flush() {
 	defer k.group.mu.Unlock()
 	k.group.sender.acknowledgeLocked(&k.newest, k.records)
 	k.records = k.records[:0]
+	k.group.env.gatherers.Add(-1)
 }
 
 // applyLocked returns false if the report has no effect.
 func (s *sender) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
-	if a.Kind != jetstream.Acked && a.Of.Run != s.group.env.run {
-		return false // it is about a delivery of an earlier term, and this one has the same number
-	}
 	off := a.Of.Offset
 	attempt := a.Of.Attempt
-	if a.Kind != jetstream.InProgress && a.Of.Run == s.group.env.run {
+	isEarlier := a.Of.Run != p.runs.current
+	if isEarlier && a.Kind != jetstream.Acked && s.api.name != "" {
+		p.records.Recover(now, off, attempt)
+	}
+	if !s.acceptsLocked(p, a) {
+		return false
+	}
+	if a.Kind != jetstream.InProgress && !isEarlier {
 		p.records.Reach(now, off, attempt)
 	}
 	if p.isOrdered() {
@@ -301,7 +343,7 @@ func (s *sender) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 	earlier := false
 	coversEarlier := s.api.acksAll && (a.Kind == jetstream.Acked || a.Kind == jetstream.Terminated)
 	if coversEarlier && p.log != nil && off < p.log.HighWatermark() {
-		earlier = p.records.AckBelow(off, a.Of.Run != s.group.env.run)
+		earlier = p.records.AckBelow(off, isEarlier)
 	}
 	return s.applyToRecordLocked(p, a, attempt, now) || earlier
 }
@@ -317,8 +359,8 @@ func (s *sender) applyToRecordLocked(p *sharedPartition, a *Ack, attempt int, no
 	case jetstream.Terminated:
 		return s.terminateLocked(p, a, attempt)
 	}
-	if a.Of.Run == s.group.env.run && p.records.Attempts(off) == 0 {
-		return false // it was not delivered: the acknowledgement is for a group or topic of the same name that was deleted
+	if a.Of.Run == p.runs.current && p.records.Attempts(off) == 0 {
+		return false // it was not delivered, or a redrive has made it available again
 	}
 	return p.log != nil && (off < p.log.HighWatermark() || group.IsSpare(off)) && p.records.Ack(off)
 }
@@ -342,7 +384,10 @@ func (s *sender) subjectLocked(p *sharedPartition, from *groupreader.Reader) []b
 	pending := s.pendingLocked(p, from)
 	d := jetstream.Delivery{
 		Stream: p.name.Topic, Group: s.group.meta.Name, Attempt: p.records.Attempts(from.Offset) + 1, Partition: p.name.ID, Offset: from.Offset,
-		Generation: p.stamp, Count: s.replies.delivered + 1, Time: from.Record.Timestamp, Run: s.group.env.run, Pending: pending,
+		Generation: p.stamp, Count: s.replies.delivered + 1, Time: from.Record.Timestamp, Pending: pending,
+	}
+	if s.group.set.Records.Explicit {
+		d.Run = p.runs.current
 	}
 	if s.api.name != "" {
 		d.Group = s.api.name

@@ -19,15 +19,15 @@ func TestAcknowledgeAppliesOnlyToCurrentDeliveries(t *testing.T) {
 		again              offsets
 		code               errcode.Code
 	}
-	earlierTerm := func(a *Ack) { a.Of.Run++ }
+	unknownRun := func(a *Ack) { a.Of.Run++ }
 	otherAttempt := func(a *Ack) { a.Of.Attempt++ }
 	delayed := func(a *Ack) { a.Delay = time.Minute }
-	afterEnd := func(a *Ack) { a.Of.Run, a.Of.Offset = 9, 5 }
+	afterEnd := func(a *Ack) { a.Of.Offset = 5 }
 	runRows(t, map[string]row{
 		"ack":                               {stored: "0 2-3"},
 		"ack of another generation":         {change: func(a *Ack) { a.Of.Generation++ }, stored: "0"},
 		"ack of another partition":          {change: func(a *Ack) { a.Of.Partition++ }, stored: "0"},
-		"ack of an earlier term":            {change: earlierTerm, stored: "0 2-3"},
+		"ack of an unknown run":             {change: unknownRun, stored: "0", code: errForeign.Code},
 		"ack after the end":                 {change: afterEnd, stored: "0"},
 		"ack without a delivery":            {settings: "max_ack_pending=3", change: func(a *Ack) { a.Of.Offset = 4 }, stored: "0"},
 		"ack in a group without acks":       {settings: "ack=none", consumer: "{}", stored: "0"},
@@ -36,14 +36,14 @@ func TestAcknowledgeAppliesOnlyToCurrentDeliveries(t *testing.T) {
 		"nak":                               {kind: jetstream.Refused, stored: "0", again: offsets{2}},
 		"nak with a delay":                  {kind: jetstream.Refused, change: delayed, stored: "0"},
 		"nak with ack all":                  {consumer: acksAll, kind: jetstream.Refused, stored: "0", again: offsets{2}},
-		"nak of an earlier term":            {kind: jetstream.Refused, change: earlierTerm, stored: "0"},
+		"nak of an unknown run":             {kind: jetstream.Refused, change: unknownRun, stored: "0", code: errForeign.Code},
 		"nak of another attempt":            {kind: jetstream.Refused, change: otherAttempt, stored: "0"},
 		"consumer's nak of another attempt": {consumer: "{}", kind: jetstream.Refused, change: otherAttempt, stored: "0", again: offsets{2}},
 		"last nak":                          {settings: "max_deliver=1", kind: jetstream.Refused, stored: "0 2-3"},
 		"in progress":                       {kind: jetstream.InProgress, stored: "0"},
 		"term":                              {kind: jetstream.Terminated, stored: "0 2-3"},
 		"term with ack all":                 {consumer: acksAll, kind: jetstream.Terminated, stored: "3"},
-		"term of an earlier term":           {kind: jetstream.Terminated, change: earlierTerm, stored: "0", code: ErrMoved.Code},
+		"term of an unknown run":            {kind: jetstream.Terminated, change: unknownRun, stored: "0", code: errForeign.Code},
 		"term whose dead letter fails":      {settings: "max_deliver=9 dead_letter=failed", kind: jetstream.Terminated, stored: "0", code: unanswered},
 		"ordered ack":                       {settings: ordered, stored: "3"},
 		"ordered ack of another attempt":    {settings: ordered, change: otherAttempt, stored: "0"},

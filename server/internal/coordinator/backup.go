@@ -53,7 +53,15 @@ func (c *Coordinator) export(g *Group) backup.Group {
 			}
 		}
 	}
-	return backup.Group{Name: g.meta.Name, Settings: g.meta.Settings, Consumer: g.meta.Consumer, Owner: g.meta.Owner, Transient: g.meta.Transient, State: state}
+	return backup.Group{
+		Name: g.meta.Name, Settings: g.meta.Settings, Consumer: g.meta.Consumer, Owner: g.meta.Owner, Transient: g.meta.Transient,
+		Damage: g.damage, State: state,
+	}
+}
+
+// metaOf returns the metadata for the copy of an exported group.
+func metaOf(from *backup.Group) catalog.Group {
+	return catalog.Group{Name: from.Name, Settings: from.Settings, Consumer: from.Consumer, Owner: from.Owner, Transient: from.Transient, Damage: from.Damage}
 }
 
 // comparePositions moves positions back whose records were lost. A group otherwise does that at their first use. It returns
@@ -91,9 +99,10 @@ func (g *Group) exportLocked(stored group.StoredPosition) entry.Position {
 // Import creates a group of a backup unless it exists, and gives it the positions that it lacks. These must be in
 // topics that are being restored, or that are from the bucket. They are stored on return.
 func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result backup.RestoreGroup, _ *errcode.Error) {
-	set, err := group.ParseSettings(from.Settings)
-	if err != nil {
-		return result, errcode.From(err, errcode.BadSetting)
+	meta := metaOf(from)
+	set, fault := checkSettings(&meta)
+	if fault != nil {
+		return result, fault
 	}
 	if slices.ContainsFunc(from.State.Positions, func(p backup.Position) bool { return p.Metadata != "" }) {
 		if fault := c.env.broker.Levels().Prepare(broker.KafkaLevel, "the metadata of group "+from.Name); fault != nil {
@@ -105,8 +114,7 @@ func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result ba
 			return result, fault
 		}
 	}
-	g, _, fault := c.groups.ensure(ctx,
-		catalog.Group{Name: from.Name, Settings: from.Settings, Consumer: from.Consumer, Owner: from.Owner, Transient: from.Transient})
+	g, _, fault := c.groups.ensure(ctx, meta)
 	if fault != nil {
 		return result, fault
 	}

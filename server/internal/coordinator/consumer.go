@@ -23,6 +23,8 @@ type Streams interface {
 	GaveUp(GivenUp)
 	// Changed reports a consumer that was created (before is nil), altered, or deleted (after is nil). It must not block.
 	Changed(before, after *StreamConsumer)
+	// Resumed reports that the pause of a consumer has run out. The group is locked, so it must not block.
+	Resumed(topic, consumer string, until time.Time)
 	// Acknowledged reports that the progress of a group in a topic is stored. It must not block, and calls answer unless
 	// the term ends.
 	Acknowledged(topic string, answer func())
@@ -52,6 +54,7 @@ type apiConsumer struct {
 	skip     group.Range     // offsets before the consumer's start that had no records when it was created
 	acksAll  bool            // an acknowledgement counts for the earlier records, too
 	pauseEnd time.Time       // no record is sent before it
+	isPaused bool            // the end of the pause has not been reported
 	ends     []record.Offset // by partition: below these offsets, only the last record of each subject is sent
 }
 
@@ -64,7 +67,7 @@ func newAPIConsumer(meta *catalog.Group) apiConsumer {
 	c := &stored.Config
 	return apiConsumer{
 		name: group.UnescapeQueue(name), pushes: c.DeliverSubject != "", skip: stored.Skip,
-		acksAll: c.AckPolicy == "all", pauseEnd: c.PauseUntil, ends: stored.Ends,
+		acksAll: c.AckPolicy == "all", pauseEnd: c.PauseUntil, isPaused: time.Now().Before(c.PauseUntil), ends: stored.Ends,
 	}
 }
 
@@ -145,9 +148,48 @@ func (s *sender) updateAloneLocked(now time.Time) {
 	if s.api.name == "" || len(s.consumers) > 0 || s.group.deleted {
 		return
 	}
-	if next := s.updateLocked(now); !next.IsZero() {
+	s.retryRestoredLocked()
+	next := s.updateLocked(now)
+	for _, p := range s.parts.list {
+		isStuck := p.log == nil || s.positions.restored[p.name] || s.group.isFrozenLocked()
+		if isStuck && p.records.Open() > 0 { // it has deliveries of an earlier term
+			s.openLogLocked(s.group.env.topics.lookup(p.name.Topic), p)
+			next = earliest(next, now.Add(offlineRetry))
+		}
+	}
+	if !next.IsZero() {
 		s.group.scheduleLocked(max(next.Sub(now), 0))
 	}
+}
+
+// followPauseLocked reports the end of a consumer's pause, or has the group looked after at that time.
+func (s *sender) followPauseLocked() {
+	if !s.api.isPaused {
+		return
+	}
+	if left := time.Until(s.api.pauseEnd); left > 0 {
+		s.group.scheduleLocked(min(left, group.Forever))
+		return
+	}
+	s.api.isPaused = false
+	if to := s.group.env.streams.Load(); to != nil {
+		topic, _, _ := strings.Cut(s.group.meta.Name, ":")
+		(*to).Resumed(topic, s.api.name, s.api.pauseEnd)
+	}
+}
+
+// Newest returns the newest delivery of the member's group.
+func (m *Consumer) Newest() (newest StreamPosition) {
+	s := m.sender
+	s.group.mu.Lock()
+	defer s.group.mu.Unlock()
+	for _, p := range s.parts.list {
+		newest.Stream = max(newest.Stream, sequenceBefore(p, p.records.Deliveries().Next))
+		if s.replies.delivered > 0 {
+			newest.Consumer = jetstream.ConsumerSequence(p.stamp, s.replies.delivered)
+		}
+	}
+	return newest
 }
 
 // causeTerminated begins the cause of a record that a client has given up.
@@ -171,7 +213,7 @@ func (s *sender) terminateLocked(p *sharedPartition, a *Ack, attempt int) bool {
 
 // reportFailureLocked reports a record that was delivered too often.
 func (s *sender) reportFailureLocked(p *sharedPartition, f group.Failure) {
-	if !strings.HasPrefix(f.Cause, causeTerminated) {
+	if !strings.HasPrefix(f.Cause, causeTerminated) && f.Cause != group.CauseStored {
 		s.reportLocked(p, f.Offset, GivenUp{Deliveries: f.Attempts})
 	}
 }

@@ -3,13 +3,11 @@ package coordinator
 import (
 	"context"
 	"log/slog"
-	"math/rand/v2"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -67,7 +65,7 @@ const writeTimeoutMin = 10 * time.Second
 
 // New returns a coordinator, which loads the groups in the background. Requests wait for that.
 func New(o Options, part Partition, host txnrun.Host) *Coordinator {
-	env := &environment{partition: part, broker: o.Broker, subjects: o.Subjects, log: o.Logger, run: rand.Int64N(jetstream.RunMax)}
+	env := &environment{partition: part, broker: o.Broker, subjects: o.Subjects, log: o.Logger}
 	env.describeTransaction = o.DescribeTransaction
 	env.topics = servedTopics{o.Broker.Topics()}
 	env.metadata = o.Broker.Metadata

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -25,32 +27,49 @@ func (c *Coordinator) Create(ctx context.Context, name, owner string, set group.
 	if err := set.CheckFor(name); err != nil {
 		return err
 	}
-	_, created, err := c.groups.ensure(ctx, catalog.Group{Name: name, Settings: set.Text(), Owner: owner})
-	if err == nil && !created {
-		err = errcode.New(errcode.GroupExists, fmt.Sprintf("group %s exists", name), "use it, or choose another name")
+	var start group.Seek
+	if set.Start == group.Earliest {
+		start = c.earliestStart(ctx, name)
 	}
-	if err == nil && set.Start == group.Earliest {
-		c.beginNow(ctx, name)
+	return c.createAt(ctx, catalog.Group{Name: name, Settings: set.Text(), Owner: owner}, start)
+}
+
+// createAt creates a group with its first positions. It returns GROUP_EXISTS if one of that name exists.
+func (c *Coordinator) createAt(ctx context.Context, meta catalog.Group, start group.Seek) *errcode.Error {
+	_, created, err := c.groups.ensureAt(ctx, meta, start)
+	if err == nil && !created {
+		return errcode.New(errcode.GroupExists, fmt.Sprintf("group %s exists", meta.Name), "use it, or choose another name")
 	}
 	return err
 }
 
-// beginNow sets the positions of a new queue group in the topics that exist, so that its lag is known before it has
-// members. Otherwise the first member does it.
-func (c *Coordinator) beginNow(ctx context.Context, name string) {
+// earliestStart returns the positions of a new queue group in the topics that exist, so that its lag is known before it
+// has members. Otherwise the first member sets them.
+func (c *Coordinator) earliestStart(ctx context.Context, name string) group.Seek {
 	pattern, _, scoped := strings.Cut(name, ":")
 	if !scoped {
-		return
+		return group.Seek{}
 	}
-	r := request.Seek{Name: name}
+	var to []address.Address
 	for _, t := range c.env.topics.Matching(pattern) {
-		r.To = append(r.To, address.Address{Topic: []byte(t.Meta.Name), Partition: partition.None, Position: address.Position{Kind: address.Earliest}})
+		to = append(to, address.Address{Topic: []byte(t.Meta.Name), Partition: partition.None, Position: address.Position{Kind: address.Earliest}})
 	}
-	if len(r.To) > 0 {
-		if _, err := c.seek(ctx, r, time.Now().UnixMilli(), seekCreates); err != nil {
-			c.env.log.Warn("a new consumer group has no committed offsets yet; its first member sets them", "group", name, "err", err)
-		}
+	start, err := c.resolveStart(ctx, to)
+	if err != nil {
+		c.env.log.Warn("a new consumer group has no committed offsets yet; its first member sets them", "group", name, "err", err)
+		return group.Seek{}
 	}
+	return start
+}
+
+// resolveStart converts the addresses at which a new group begins.
+func (c *Coordinator) resolveStart(ctx context.Context, to []address.Address) (start group.Seek, fault *errcode.Error) {
+	start.TopicIDs = make(map[string]string)
+	start.Positions, fault = c.resolve(ctx, request.Seek{To: to}, time.Now().UnixMilli(), start.TopicIDs)
+	for topic := range start.TopicIDs {
+		fault = cmp.Or(fault, c.env.checkLocalReader(topic))
+	}
+	return start, fault
 }
 
 // Alter changes settings of a group, and its owner unless that is empty.
@@ -163,5 +182,9 @@ func (g *Group) checkAlterLocked(set *group.Settings) *errcode.Error {
 }
 
 func metadataFailed(name, what string, err error) *errcode.Error {
+	if errors.Is(err, metadata.ErrTooLarge) {
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("the settings of group %s have more than %d bytes", name, metadata.ValueBytesMax),
+			"use fewer filters, or less metadata")
+	}
 	return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("group %s could not be %s: %v", name, what, err), "check with GROUP INFO, then try again")
 }

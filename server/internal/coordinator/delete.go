@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -131,7 +132,7 @@ const transientTime = time.Minute
 
 // lifeLeftLocked returns how long the group exists if it stays unused. It returns false if it does not expire.
 func (g *Group) lifeLeftLocked(now time.Time) (_ time.Duration, expires bool) {
-	life := g.set.Inactive
+	life := min(g.set.Inactive, group.Forever)
 	if g.meta.Transient && !g.state.HasPositions() {
 		life = transientTime
 		if g.inherited && !g.kinds.wasUsedLocked() && !g.topics.areAwaited { // restarts must not prolong it

@@ -48,10 +48,11 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition, turns *tier.Tu
 		if !ok || p.removed || ctx.Err() != nil {
 			return
 		}
-		if !from.Loaded || from.Offset != at {
+		if !from.Loaded || from.Offset != at || from.HasWaited {
 			if from == &p.fresh || p.cachedLocked(at) == nil {
 				p.pauseSourcesLocked(from)
 			}
+			wasRead := from == &p.fresh && from.Loaded
 			err := s.unlockToReadLocked(ctx, p, from, at)
 			if isTiered { // downloads must not count against the ack wait
 				now = time.Now()
@@ -63,6 +64,7 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition, turns *tier.Tu
 			switch {
 			case p.removed || ctx.Err() != nil:
 				return
+			case wasRead && from.Loaded: // sendLocked applies a new filter to it
 			case s.positions.storing > 0, from == &p.fresh && from.Filter != s.filter.Text: // it may have passed records that a new filter selects
 				from.Loaded = false
 				return
@@ -79,8 +81,9 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition, turns *tier.Tu
 				return
 			}
 		}
-		isPaused := begin.Before(s.api.pauseEnd) || begin.Before(p.pausedUntil) // a pause can begin while the group is unlocked
+		isPaused := begin.Before(s.api.pauseEnd) || begin.Before(p.pausedUntil) || g.env.isSuspended() // the group was unlocked
 		if isPaused || !s.sendLocked(p, from, now) {
+			from.HasWaited = from.Loaded
 			return
 		}
 	}
@@ -123,10 +126,19 @@ func (p *sharedPartition) releaseFreshLocked() {
 	p.fresh.Release()
 }
 
-// unlockToReadLocked reads the record at an offset. It unlocks the group for that, unless the record is in memory.
+// unlockToReadLocked reads the record at an offset, and counts the pending records. It unlocks the group for that, unless
+// the record is in memory. A new record that is loaded already is not read again.
 func (s *sender) unlockToReadLocked(ctx context.Context, p *sharedPartition, from *groupreader.Reader, at record.Offset) error {
+	from.HasWaited = false
 	if from == &p.fresh {
-		err := s.unlockToReadLogLocked(ctx, p, from, at, s.filter)
+		var err error
+		if from.Loaded {
+			s.group.mu.Unlock()
+			err = from.Count(ctx, p.log)
+			s.group.mu.Lock()
+		} else {
+			err = s.unlockToReadLogLocked(ctx, p, from, at, s.filter)
+		}
 		if err != nil || !from.Loaded || from.Offset >= p.records.DeliveredBefore() {
 			return err
 		}
@@ -286,18 +298,27 @@ func (s *sender) sendLocked(p *sharedPartition, from *groupreader.Reader, now ti
 		from.Loaded = false
 		return true
 	}
-	for isDeclined := false; ; {
+	return s.offerLocked(p, from, now)
+}
+
+// offerLocked sends an available record to the first member that takes it, or prepares that delivery. It returns false if
+// the round must end.
+func (s *sender) offerLocked(p *sharedPartition, from *groupreader.Reader, now time.Time) bool {
+	if s.useRunLocked(p) {
+		s.saving.ahead.isDue = true
+	}
+	for {
 		id, ok := s.group.dispatch.chooseLocked(s, p, from.Offset)
 		if !ok {
-			if isDeclined { // the next read counts the pending records again
-				p.releaseFreshLocked()
-				p.again.Release()
-			}
 			return false
 		}
 		m := s.consumers[id]
+		isProbe := s.needsPreparingLocked(p, from.Offset, m)
+		if isProbe && !s.mayPrepareLocked(id) || !isProbe && s.saving.ahead.isDue { // no record overtakes those that are prepared
+			return false
+		}
 		out := &s.replies.out
-		*out = Delivery{Log: p.log, Offset: from.Offset, Record: &from.Record, sender: s, part: p, from: from}
+		*out = Delivery{Log: p.log, Offset: from.Offset, Record: &from.Record, IsProbe: isProbe, sender: s, part: p, from: from}
 		if !m.isShareSession {
 			out.Reply = s.subjectLocked(p, from)
 		}
@@ -308,12 +329,15 @@ func (s *sender) sendLocked(p *sharedPartition, from *groupreader.Reader, now ti
 		if sent == Ended && s.group.dispatch.isPacedLocked(s, m) { // Leave or Disconnect follows, which has the reason for the end
 			sent = Full
 		}
-		switch sent {
-		case Full, Declined:
+		switch {
+		case sent == Full:
 			s.members.Block(id, true)
-			isDeclined = isDeclined || sent == Declined
-		case Ended:
+		case sent == Ended:
 			s.leaveLocked(m)
+		case isProbe:
+			s.prepareLocked(p, from.Offset, now)
+			from.Loaded = false
+			return true
 		default:
 			s.replies.delivered++
 			s.counts.deliveredAt = now

@@ -39,11 +39,14 @@ type deliveryEvents interface {
 	followTopicsLocked(found []*broker.Topic, changed map[string]bool)
 	forgetLocked(deleted topicRef)
 	retireLocked()
+	// saveInFlightLocked stores the progress with the deliveries in flight. If it returns true, done gets the outcome.
+	saveInFlightLocked(done func(*errcode.Error)) bool
 }
 
 type deliveryStatus struct {
 	hasDelivered bool  // in this term
 	givenUp      int64 // records that have failed too often
+	hasDeadline  bool  // a consumer has a pause or a delivery that ends without a request
 	isFiltered   bool  // the group gets only some records
 	isPulled     bool  // clients are no members while they work on records
 }
@@ -51,7 +54,10 @@ type deliveryStatus struct {
 func (s *sender) partitionLocked(at group.Partition) *sharedPartition { return s.parts.byName[at] }
 
 func (s *sender) statusLocked() deliveryStatus {
-	return deliveryStatus{givenUp: s.counts.givenUp, isFiltered: s.filter.Text != "", isPulled: s.isPulled(), hasDelivered: s.replies.delivered > 0}
+	return deliveryStatus{
+		givenUp: s.counts.givenUp, isFiltered: s.filter.Text != "", isPulled: s.isPulled(), hasDelivered: s.replies.delivered > 0,
+		hasDeadline: s.api.name != "" && (s.api.isPaused || s.openRecordsLocked() > 0),
+	}
 }
 
 // noDeliveries takes the place of the sender while all members read the log themselves.
@@ -82,3 +88,5 @@ func (noDeliveries) seekLocked([]group.Position)                         {}
 func (noDeliveries) followTopicsLocked([]*broker.Topic, map[string]bool) {}
 func (noDeliveries) forgetLocked(topicRef)                               {}
 func (noDeliveries) retireLocked()                                       {}
+
+func (noDeliveries) saveInFlightLocked(func(*errcode.Error)) bool { return false }

@@ -56,6 +56,9 @@
 // whether a crash or timeout is the failure of a record. A publish does not wake the consumers that wait for other
 // subjects (wake.go). Records that are delivered out of order are kept in memory (cache.go).
 //
+// Acknowledgements are matched with their records by runs (runs.go). A new run and the last delivery to a JetStream client are
+// stored before records are sent (ahead.go), and the other deliveries in flight before a planned end of the term (suspend.go).
+//
 // # Share groups
 //
 // A share consumer of Kafka is a Member (sharemember.go) that is assigned partitions (shareassign.go). Each of its sessions,

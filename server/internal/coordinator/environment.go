@@ -35,9 +35,11 @@ type environment struct {
 	watches   subjectWatches
 	ctx       context.Context // ends with the term, or with Close
 	tasks     taskset.Set
-	run       int64                   // random, see jetstream.Delivery
 	changes   atomic.Uint64           // see Coordinator.Changes
 	streams   atomic.Pointer[Streams] // nil: SetStreams was not called
+
+	suspensions atomic.Int32 // calls of Coordinator.Suspend that were not resumed
+	gatherers   atomic.Int32 // Acks that have acknowledgements to flush
 
 	describeTransaction DescribeTransaction
 }

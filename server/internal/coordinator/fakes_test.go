@@ -206,7 +206,7 @@ func (m *fakeMember) Moved(string)                                     { m.hasEn
 func (m *fakeMember) Idle(time.Time) time.Duration                     { return m.idle }
 func (*fakeMember) Ping()                                              {}
 
-// fakeReceiver is a queue subscription. It is a Waiter, so that the group does not pace it.
+// fakeReceiver is a Waiter, like the member for JetStream's clients, so the group does not pace it.
 type fakeReceiver struct {
 	consumer *Consumer
 	room     int // records
@@ -218,6 +218,9 @@ type fakeReceiver struct {
 func (r *fakeReceiver) Send(d *Delivery) SendResult {
 	if len(r.got) >= r.room {
 		return Full
+	}
+	if d.IsProbe {
+		return Sent
 	}
 	r.got = append(r.got, d.Offset)
 	r.replies = append(r.replies, slices.Clone(d.Reply))

@@ -109,9 +109,6 @@ func (f *fixture) beginTerm(groups []catalog.Group) {
 		EmptyEntry: emptyEntry, Logger: quiet, ErrMoved: ErrMoved, ErrUnconfirmed: errUnconfirmed,
 	})
 	env := &environment{ctx: log.Context(), partition: &f.partition, broker: emptyBroker(f.T), topics: &f.topic, stateLog: log, log: quiet}
-	if f.c != nil {
-		env.run = f.c.env.run + 1
-	}
 	env.subjects = subjectindex.NewSet(env.broker.Data().FS, "/subjects", quiet)
 	env.logs = &logTracker{logAccess: &f.topic, topics: &f.topic, broker: env.broker, stateLog: log}
 	env.metadata = func(context.Context) (metadata.Store, error) { return &f.store, nil }

@@ -39,6 +39,7 @@ type groupCore struct {
 	share    group.Share // set.Share, which does not change
 	progress progress    // follows from share
 	dispatch dispatcher  // follows from share
+	damage   string      // see damage.go; empty: the group is intact
 
 	mu        sync.Mutex
 	meta      catalog.Group // its name and id do not change
@@ -65,24 +66,22 @@ type groupEffects interface {
 	tick()
 }
 
-func (r *registry) newGroup(meta catalog.Group) (*Group, error) {
-	set, err := group.ParseSettings(meta.Settings)
-	if err != nil {
-		return nil, err
-	}
+func (r *registry) newGroup(meta catalog.Group) *Group {
+	set, damage := loadSettings(&meta)
 	if meta.Consumer != nil {
 		r.env.keepFailed(meta.Name, &set)
 	}
 	g := &Group{registry: r}
 	g.groupCore = groupCore{env: r.env, effects: g, meta: meta, set: set, share: set.Share, state: group.New(), idleFrom: time.Now()}
 	g.isCopiable = isCopiable(&meta)
+	g.damage = damage
 	g.positions = positionSet{group: &g.groupCore, staged: &g.pending}
 	g.topics = topicSet{group: &g.groupCore, positions: &g.positions}
 	g.native = nativeMembers{group: &g.groupCore, topics: &g.topics}
 	g.native.kafka = kafkaMembers{group: &g.groupCore, topics: &g.topics}
 	g.kinds = memberKinds{&g.native}
 	g.chooseProgress()
-	return g, nil
+	return g
 }
 
 // chooseProgress decides how a new group tracks its progress and dispatches its records.
@@ -123,12 +122,12 @@ func (g *Group) begin() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.inherited && g.delivered.statusLocked().isPulled { // clients may work on records of the last term
-		g.idleFrom = g.idleFrom.Add(g.set.Records.AckWait)
+		g.idleFrom = g.idleFrom.Add(min(g.set.Records.AckWait, group.Forever))
 	}
 	if g.set.Inactive > 0 {
-		g.scheduleLocked(g.set.Inactive)
+		g.scheduleLocked(min(g.set.Inactive, group.Forever))
 	}
-	if g.meta.Transient {
+	if g.meta.Transient || g.delivered.statusLocked().hasDeadline {
 		g.scheduleLocked(0)
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/patterntree"
 	"github.com/trunkline-mq/trunkline/protocol/address"
-	"github.com/trunkline-mq/trunkline/server/internal/patterntree"
 )
 
 // groupIndex finds the groups that a change concerns without visiting the others. The lock of its registry guards it.

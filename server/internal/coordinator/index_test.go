@@ -14,10 +14,7 @@ func TestRegistryFindsOnlyTheConcernedGroups(t *testing.T) {
 	for name, filter := range map[string]string{"s:a": "s.a", "s:b": "s.b", "s:all": "", "t:a": "s.a", "*:any": ""} {
 		set := group.QueueSettings()
 		set.Records.Filter = filter
-		g, err := r.newGroup(catalog.Group{Name: name, Settings: set.Text()})
-		if err != nil {
-			t.Fatal(err)
-		}
+		g := r.newGroup(catalog.Group{Name: name, Settings: set.Text()})
 		r.addLocked(g)
 	}
 	check := func(found []*Group, want string) {

@@ -57,7 +57,7 @@ func (g *Group) filterLag(ctx context.Context, s *answer.Group) {
 
 func (g *Group) summaryLocked() answer.Group {
 	status := g.kinds.statusLocked()
-	s := answer.Group{Name: g.meta.Name, ID: g.meta.ID, Generation: status.generation, Members: status.active}
+	s := answer.Group{Name: g.meta.Name, ID: g.meta.ID, Generation: status.generation, Members: status.active, Damage: g.damage}
 	if b := g.env.broker; b.InCluster() {
 		id := b.ID()
 		s.Broker = new(int(id))
@@ -91,6 +91,9 @@ func (c *Coordinator) Info(ctx context.Context, name string) (answer.GroupInfo, 
 	c.env.logs.refreshGroups(ctx, g)
 	g.mu.Lock()
 	info := answer.GroupInfo{Group: g.summaryLocked(), Settings: g.set.Text()}
+	if g.damage != "" {
+		info.Settings = g.meta.Settings
+	}
 	g.kinds.currentLocked().describeLocked(&info)
 	info.Records = g.delivered.infoLocked()
 	g.mu.Unlock()

@@ -80,7 +80,10 @@ func (c *Coordinator) checkNoLettersWait(ctx context.Context, name, before, afte
 // prepareSettings is called before the settings of a group are stored.
 func (env *environment) prepareSettings(name string, texts map[string]string) *errcode.Error {
 	var fault *errcode.Error
+	set, _ := group.ParseSettings(texts) // the callers report invalid settings
 	switch {
+	case set.Level11Setting() != "":
+		fault = env.broker.Levels().Prepare(broker.Level11, "this value of "+set.Level11Setting())
 	case group.IsShareGroupOnly(name, texts):
 		fault = env.broker.Levels().Prepare(broker.Level9, ShareFeature)
 	case texts[group.SessionSetting] != "" || texts[group.HeartbeatSetting] != "":

@@ -24,10 +24,7 @@ func (k *thirdKind) subscribesLocked(topic string) bool { return topic == "order
 func (k *thirdKind) endLocked(ending) { k.members = 0 }
 
 func TestAFurtherKindOfMembersIsCountedAndExcludesTheOthers(t *testing.T) {
-	g, err := stalledCoordinator(t).groups.newGroup(catalog.Group{Name: "billing", Settings: group.DefaultSettings().Text()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	g := stalledCoordinator(t).groups.newGroup(catalog.Group{Name: "billing", Settings: group.DefaultSettings().Text()})
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.kinds = append(g.kinds, &thirdKind{members: 2})

@@ -165,7 +165,7 @@ func (s *sender) applyInOrderLocked(p *sharedPartition, a *Ack, now time.Time) b
 	case jetstream.InProgress:
 	case jetstream.Refused:
 		p.records.Rewind(now, a.Of.Offset)
-		p.pausedUntil = now.Add(a.Delay)
+		p.pausedUntil = now.Add(min(a.Delay, group.Forever))
 		s.delays[p.logID()] = p.pausedUntil
 	default:
 		p.records.AckRange(group.Range{From: p.records.Position(), To: a.Of.Offset + 1})

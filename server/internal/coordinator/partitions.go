@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -26,8 +27,9 @@ type sharedPartition struct {
 	skipped     int64                // before records was created
 	moves       int64                // how often the position was moved
 	stamp       int64                // generation in reply subjects
-	changed     bool                 // not stored
-	incomplete  bool                 // changes could not be stored: store everything
+	runs        runList
+	changed     bool // not stored
+	incomplete  bool // changes could not be stored: store everything
 	stored      storedProgress
 	watch       logWatch
 	pausedUntil time.Time // the log cannot be read, or the owner has asked for a pause
@@ -87,6 +89,7 @@ func (s *sender) newPartition(from group.StoredPosition, done group.Ranges) *sha
 		name: from.Partition, topicID: from.TopicID, skipped: from.Skipped,
 		stored: storedProgress{next: from.Next, done: slices.Clone(done)},
 	}
+	p.runs.current = s.runIn(from.TopicID)
 	p.cache.Memory.Of = s.group.env.broker.Budget()
 	p.records = s.newRecords(p, from.Next, done)
 	return p
@@ -105,6 +108,9 @@ func (s *sender) moveLocked(at group.Partition) *sharedPartition {
 	if old := s.parts.byName[at]; old != nil {
 		s.removeLocked(old)
 		p.moves = old.moves + 1
+		if old.topicID == p.topicID {
+			p.runs = old.runs
+		}
 		if old.log != nil && old.topicID == p.topicID {
 			s.openLocked(p, old.log)
 		}
@@ -139,7 +145,7 @@ func (s *sender) openLocked(p *sharedPartition, log *commitlog.Partition) {
 	}
 }
 
-// renewLocked replaces the state of a partition. What is in flight is delivered again.
+// renewLocked replaces the state of a partition. It forgets the deliveries.
 func (s *sender) renewLocked(p *sharedPartition, position record.Offset, done group.Ranges) {
 	p.skipped += p.records.Skipped()
 	p.records.Abandon()
@@ -221,8 +227,14 @@ func (s *sender) truncateLocked(p *sharedPartition) {
 func (s *sender) cutLocked(p *sharedPartition, end record.Offset) {
 	s.positions.cutHiddenLocked(p.name, end)
 	if !p.exceeds(end) {
+		if p.runs.cut(end) {
+			p.incomplete = true
+			s.changedLocked(p, time.Now())
+		}
 		return
 	}
+	p.runs.renew()
+	p.runs.cut(end)
 	var done group.Ranges
 	for _, r := range p.records.DoneAbove() {
 		done = done.Add(group.Range{From: r.From, To: min(r.To, end)})
@@ -237,11 +249,25 @@ func (s *sender) cutLocked(p *sharedPartition, end record.Offset) {
 	for _, off := range p.reservedFrom(end) {
 		p.records.Release(off)
 	}
-	p.moves++
-	s.stampLocked(p)
+	if !s.group.set.Records.Explicit { // no run shows the gap to ordered consumers
+		p.moves++
+		s.stampLocked(p)
+	}
 	p.fresh.Loaded = false
 	p.again.Loaded = false
+	retries := p.takeRetriesLocked()
+	maps.DeleteFunc(retries, func(off record.Offset, r group.Retry) bool {
+		return off >= end || r.Phase == group.NoPhase || p.isOrdered()
+	})
 	s.renewLocked(p, min(p.records.Position(), end), done)
+	p.records.SetRetries(retries)
+}
+
+// takeRetriesLocked returns the state of the unfinished records, as a planned stop would store it, for use after renewLocked.
+func (p *sharedPartition) takeRetriesLocked() map[record.Offset]group.Retry {
+	p.records.Withdraw(time.Now(), 0)
+	p.records.CountInFlight()
+	return p.records.Retried(true)
 }
 
 // followsLocked reports whether truncateLocked has handled all truncations of a partition.
@@ -266,7 +292,11 @@ func (s *sender) checkRestoredLocked(p *sharedPartition) bool {
 		return false
 	}
 	delete(s.positions.restored, p.name)
-	s.cutLocked(p, end)
+	if certain {
+		s.cutLocked(p, end)
+	} else { // workers may have later records, so the runs stay
+		s.positions.cutHiddenLocked(p.name, end)
+	}
 	if unused := s.positions.unusedOffsets(p.name, p.log, p.records.Position()); unused > 0 {
 		p.records.Trim(p.log.Log().Stats().LogStart)
 		p.skipped -= unused
@@ -286,10 +316,9 @@ func (s *sender) retryRestoredLocked() {
 	}
 }
 
-// exceeds reports whether records from end on were read, or are done or reserved.
+// exceeds reports whether records from end on were read or delivered, or are done or reserved.
 func (p *sharedPartition) exceeds(end record.Offset) bool {
-	above := p.records.DoneAbove()
-	return end < p.records.Next() || len(above) > 0 && end < above[len(above)-1].To || len(p.reservedFrom(end)) > 0
+	return end < p.records.End() || len(p.reservedFrom(end)) > 0
 }
 
 // reservedFrom returns the reserved records of the log from an offset on.

@@ -14,8 +14,8 @@ func TestCutDeliversReusedOffsetsAgain(t *testing.T) {
 	}
 	runRows(t, map[string]row{
 		"nothing lost":            {5, nil, "1 2-5"},
-		"record in flight":        {4, offsets{1, 4}, "1 2-4"},
-		"within a finished range": {3, offsets{1, 3, 4}, "1 2-3"},
+		"record in flight":        {4, offsets{4}, "1 2-4"},
+		"within a finished range": {3, offsets{3, 4}, "1 2-3"},
 		"below the position":      {0, offsets{0, 1, 2, 3, 4}, "0"},
 	}, func(f *fixture, row row) {
 		f.create(sharing, "")

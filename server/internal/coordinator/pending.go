@@ -50,9 +50,9 @@ const (
 )
 
 func weightOf(p *entry.Pending) int {
-	weight := 1 + len(p.ID)/positionBytes
+	weight := 1 + len(p.ID)/entry.PositionBytes
 	for _, c := range p.Changes {
-		weight += 1 + len(c.Metadata)/positionBytes + len(c.Acks)/acksPerPosition
+		weight += 1 + len(c.Metadata)/entry.PositionBytes + len(c.Acks)/acksPerPosition
 	}
 	return weight
 }

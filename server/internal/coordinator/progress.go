@@ -1,9 +1,12 @@
 package coordinator
 
 import (
+	"cmp"
 	"maps"
+	"math"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -41,6 +44,9 @@ func (s *sender) saveLocked(done func(*errcode.Error)) {
 	}
 	s.positions.changed = true
 	e := entry.Entry{Lost: s.counts.lost, GivenUp: s.counts.givenUp, GivenUpAt: s.counts.givenUpAt}
+	weight := 0
+	var failure atomic.Pointer[errcode.Error] // of the entries before the last one
+	collect := func(err *errcode.Error) { failure.CompareAndSwap(nil, err) }
 	for _, p := range s.parts.list {
 		if !p.changed {
 			continue
@@ -57,17 +63,25 @@ func (s *sender) saveLocked(done func(*errcode.Error)) {
 			one.Uncopied = uncopied
 		}
 		p.incomplete = false
-		e.Positions = append(e.Positions, one)
-		if len(e.Positions) == positionsPerEntry {
-			s.storeLocked(e, nil)
-			e.Positions = nil
+		for _, part := range one.Split() {
+			e.Positions = append(e.Positions, part)
+			weight += part.Weight()
+			if weight >= positionsPerEntry {
+				s.storeLocked(e, collect)
+				e.Positions = nil
+				weight = 0
+			}
 		}
 	}
 	if s.letters.unsaved {
 		s.letters.unsaved = false
 		e.Redriven = s.letters.redriven
 	}
-	s.storeLocked(e, done)
+	s.storeLocked(e, func(err *errcode.Error) {
+		if done != nil {
+			done(cmp.Or(err, failure.Load()))
+		}
+	})
 }
 
 // takeProgressLocked moves the group's position to that of the records, and returns the changes since the last call.
@@ -128,41 +142,6 @@ func (s *sender) scheduleRetry() {
 	s.group.scheduleLocked(saveRetry)
 }
 
-// SaveDeliveries stores the deliveries in flight, and later ones as they are made, so that the next coordinator counts
-// them. Call it before this broker stops or hands the groups over. It waits for at most lastSaveTime.
-func (c *Coordinator) SaveDeliveries() {
-	if !c.env.stateLog.Runs() {
-		return
-	}
-	all := c.groups.all()
-	stored := make(chan *errcode.Error, len(all))
-	pending := 0
-	for _, g := range all {
-		g.mu.Lock()
-		if g.progress.saveInFlightLocked(stored) {
-			pending++
-		}
-		g.mu.Unlock()
-	}
-	for late := time.After(lastSaveTime); pending > 0; pending-- {
-		select {
-		case <-stored: // storeLocked logs a failure
-		case <-late:
-			return
-		}
-	}
-}
-
-// countInFlightLocked makes the deliveries in flight part of the progress, and reports whether there is any to store.
-func (s *sender) countInFlightLocked() (changed bool) {
-	for _, p := range s.parts.list {
-		p.records.CountInFlight()
-		p.changed = p.changed || p.records.Changed()
-		changed = changed || p.changed
-	}
-	return changed
-}
-
 func (s *sender) completeEntryLocked(p group.StoredPosition) entry.Position {
 	e := s.entryLocked(p)
 	s.completeLocked(&e)
@@ -172,9 +151,15 @@ func (s *sender) completeEntryLocked(p group.StoredPosition) entry.Position {
 // completeLocked makes an entry replace everything that was stored about the partition.
 func (s *sender) completeLocked(e *entry.Position) {
 	e.Reset = true
+	if s.group.sharesRecords() {
+		e.Runs = []entry.Run{}
+	}
 	if p := s.parts.byName[group.Partition{Topic: e.Topic, ID: e.Partition}]; p != nil && p.topicID == e.TopicID {
 		e.Done = entry.AppendRanges(nil, p.records.DoneAbove(), e.Next)
 		e.Moves = p.moves
+		if !p.isOrdered() {
+			e.Runs = p.runs.upTo(openEnd)
+		}
 		e.Tried = entry.RetriesOf(p.records.Retried(true))
 		e.Copies = entry.CopiesOf(p.records.Copies())
 	}
@@ -188,10 +173,12 @@ func (s *sender) restore(positions []group.StoredPosition, from *entry.State) {
 	s.letters.redriven = from.Redriven
 	for _, stored := range positions {
 		p := s.newPartition(stored, from.Done[stored.Partition])
-		p.records.SetRetries(from.Retries[p.name])
+		p.records.SetRetries(from.Unfinished(p.name))
 		p.records.SetCopies(from.Copies[p.name])
 		p.stored.copies = maps.Clone(from.Copies[p.name])
 		p.moves = from.Moves[p.name]
+		p.runs.known = from.Runs[p.logID()]
+		p.removals = math.MaxUint64 // its open records may have been removed since
 		s.stampLocked(p)
 		s.parts.byName[p.name] = p
 	}

@@ -52,7 +52,7 @@ func TestNextTermKeepsDelaysAndAttempts(t *testing.T) {
 		settings        string
 		atOnce, attempt int
 	}
-	runRows(t, map[string]row{"shared records": {sharing, 4, 2}, "ordered records": {ordered, 0, 1}}, func(f *fixture, row row) {
+	runRows(t, map[string]row{"shared records": {sharing + "ack_wait=4s", 0, 2}, "ordered records": {ordered, 0, 1}}, func(f *fixture, row row) {
 		f.create(row.settings, "")
 		f.report(Ack{Of: f.subscribe().delivery(0), Kind: jetstream.Refused, Delay: 5 * time.Second})
 		f.c.SaveDeliveries()

@@ -24,7 +24,7 @@ type Reading struct {
 
 // Reads reports whether a group may read a topic. It is cheaper than Readings, and needs no open log.
 func (c *Coordinator) Reads(t *broker.Topic, patterns ...string) bool {
-	return c.groups.unserved.Load() || slices.ContainsFunc(c.groups.readersOf(t.Meta.Name, patterns), func(g *Group) bool { return g.reads(t) })
+	return slices.ContainsFunc(c.groups.readersOf(t.Meta.Name, patterns), func(g *Group) bool { return g.reads(t) })
 }
 
 // ReaderNames returns the groups that may read a topic.
@@ -51,7 +51,7 @@ func (g *Group) reads(t *broker.Topic) bool {
 // Readings returns one Reading for each group that reads a partition. It returns false unless all groups and their
 // positions are known. With patterns, it may leave out the groups that select none of these subjects.
 func (c *Coordinator) Readings(t *broker.Topic, log *commitlog.Partition, patterns ...string) (all []Reading, ok bool) {
-	if !c.env.stateLog.Runs() || c.groups.unserved.Load() {
+	if !c.env.stateLog.Runs() {
 		return nil, false
 	}
 	for _, g := range c.groups.readersOf(t.Meta.Name, patterns) {
@@ -78,7 +78,7 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 		return nil, true
 	}
 	r := &Reading{Group: g.meta.ID, Patterns: g.set.Records.Patterns()}
-	if !begun {
+	if !begun || g.damage != "" { // without its filter, records that it has passed over would look acknowledged
 		return r, true
 	}
 	if p := g.sharedLocked(t, at); p != nil && p.log != nil && g.sender.running && !g.sender.followsLocked(at) {

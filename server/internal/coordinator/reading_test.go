@@ -12,10 +12,7 @@ import (
 
 func TestPrepareTrimWaitsUntilAcknowledgementsAreStored(t *testing.T) {
 	c := stalledCoordinator(t)
-	g, err := c.groups.newGroup(catalog.Group{Name: "jobs:workers", Settings: group.QueueSettings().Text()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	g := c.groups.newGroup(catalog.Group{Name: "jobs:workers", Settings: group.QueueSettings().Text()})
 	c.groups.addLocked(g)
 	at := group.Partition{Topic: "jobs"}
 	if _, err := g.state.Step(time.Now(), group.Seek{Positions: []group.Position{{Partition: at}}, TopicIDs: map[string]string{"jobs": "1"}}); err != nil {
@@ -56,8 +53,8 @@ func TestReadingsReportOnlyFinishedRecords(t *testing.T) {
 		"acknowledgements":         {steps: steps{createSharing, acknowledge}, want: []group.Ranges{{{To: 1}, {From: 3, To: 4}}}},
 		"lost acknowledged record": {steps: steps{createSharing, acknowledge, shortenTo(3), (*fixture).restart}, want: []group.Ranges{{{To: 1}}}},
 		"term has ended":           {steps: steps{commitAt(3), endTerm}, isUncertain: true},
-		"unreadable group": {isUncertain: true, steps: steps{func(f *fixture) {
-			f.beginTerm([]catalog.Group{{Settings: map[string]string{"share": "unknown"}}})
+		"damaged group": {want: []group.Ranges{nil}, steps: steps{createSharing, acknowledge, func(f *fixture) {
+			f.beginTerm([]catalog.Group{{Name: groupName, ID: f.group().meta.ID, Settings: map[string]string{"share": "unknown"}}})
 		}}},
 	}, func(f *fixture, row row) {
 		f.apply(row.steps...)

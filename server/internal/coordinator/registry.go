@@ -2,8 +2,8 @@ package coordinator
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -13,17 +13,13 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
-	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
-// registry has the groups of a coordinator, and creates new ones. It is safe for concurrent use.
+// registry has the groups of a coordinator, and creates new ones (register.go). It is safe for concurrent use.
 type registry struct {
 	env       *environment
-	unserved  atomic.Bool  // a stored group is missing in byName
-	creating  atomic.Int32 // creations in progress
 	removals  atomic.Uint64
 	joined    groupMarks // may have members that Expel checks
 	unindexed groupMarks // unbound groups that may use other topics than index.used has for them
@@ -32,6 +28,9 @@ type registry struct {
 	byName map[string]*Group
 	index  groupIndex
 	dotted map[string]string // names of groups whose topic has dots, by the names in reply subjects, see nameOf
+	// unfinished has the groups that are being created, or whose creation has an unknown outcome, by id. Requests do not
+	// find them, but snapshots include them.
+	unfinished map[string]*Group
 }
 
 func newRegistry(env *environment) *registry {
@@ -50,6 +49,13 @@ func (r *registry) all() []*Group {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.index.sorted)
+}
+
+// withUnfinished returns all groups whose state must be stored.
+func (r *registry) withUnfinished() []*Group {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.AppendSeq(slices.Clone(r.index.sorted), maps.Values(r.unfinished))
 }
 
 // listed returns the groups by name, without orphans.
@@ -91,7 +97,7 @@ func (r *registry) find(ctx context.Context, name string) (*Group, *errcode.Erro
 // only in the metadata store, until the next term or the next attempt to create it.
 func (r *registry) findStored(ctx context.Context, name string) (*Group, *errcode.Error) {
 	g, fault := r.find(ctx, name)
-	if g != nil || fault.Code != errcode.UnknownGroup || r.unserved.Load() {
+	if g != nil || fault.Code != errcode.UnknownGroup {
 		return g, fault
 	}
 	store, err := r.env.metadata(ctx)
@@ -103,7 +109,7 @@ func (r *registry) findStored(ctx context.Context, name string) (*Group, *errcod
 		return nil, errcode.From(err, errcode.MetadataUnavailable)
 	}
 	i := slices.IndexFunc(stored, func(meta catalog.Group) bool { return meta.Name == name })
-	if i < 0 || r.creating.Load() > 0 { // a creation that is overtaken would not set its first positions
+	if i < 0 {
 		return nil, fault
 	}
 	g, _, fault = r.ensure(ctx, stored[i])
@@ -144,115 +150,6 @@ func (r *registry) nameOf(d *jetstream.Delivery) string {
 	return ""
 }
 
-// ensure returns the group with the name in meta, and creates it if necessary.
-func (r *registry) ensure(ctx context.Context, meta catalog.Group) (_ *Group, created bool, _ *errcode.Error) {
-	name := meta.Name
-	if g, err := r.find(ctx, name); err == nil || err.Code != errcode.UnknownGroup {
-		return g, false, err
-	}
-	r.creating.Add(1)
-	defer r.creating.Add(-1)
-	if meta.Mirror == "" { // a copy has the id of its source
-		meta.ID = datadir.RandomID()
-	}
-	if meta.Consumer != nil {
-		meta.TopicID = r.env.streamID(name)
-		meta.Volatile = entry.ParseConsumer(meta.Consumer).IsVolatile()
-	}
-	if meta.Mirror == "" {
-		done, fault := r.env.admitChange(isCopiable(&meta), name+" cannot be created")
-		if fault != nil {
-			return nil, false, fault
-		}
-		defer done()
-		if topic, _, isScoped := strings.Cut(name, ":"); isScoped && !meta.Volatile {
-			if fault := r.env.checkLocalReader(topic); fault != nil {
-				return nil, false, fault
-			}
-		}
-	}
-	meta, fault := r.register(ctx, meta)
-	if fault != nil {
-		return nil, false, fault
-	}
-	g, err := r.newGroup(meta)
-	if err != nil {
-		return nil, false, errcode.From(err, errcode.BadSetting)
-	}
-	if other := r.addNew(g); other != nil { // another request was faster
-		return other, false, nil
-	}
-	r.env.log.Info("consumer group is created", "group", name)
-	r.env.reportChange(nil, g.asConsumer())
-	return g, true, nil
-}
-
-// addNew adds and starts a new group. If another group has its name, it returns that group instead.
-func (r *registry) addNew(g *Group) (other *Group) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if other := r.byName[g.meta.Name]; other != nil {
-		return other
-	}
-	r.addLocked(g)
-	r.env.changes.Add(1)
-	g.begin()
-	return nil
-}
-
-// register adds a group to the metadata store, unless it is volatile. It returns the stored one if there is one
-// already.
-func (r *registry) register(ctx context.Context, meta catalog.Group) (catalog.Group, *errcode.Error) {
-	if meta.Volatile {
-		return meta, r.claim(ctx, &meta)
-	}
-	store, err := r.env.confirmedStore(ctx)
-	if err != nil {
-		return meta, errcode.From(err, errcode.MetadataUnavailable)
-	}
-	fault := r.env.prepareConsumer(&meta)
-	if fault == nil && (meta.Transient || group.IsExtended(meta.Name)) {
-		fault = r.env.broker.Levels().Prepare(broker.KafkaLevel, "group "+meta.Name)
-	}
-	if fault == nil {
-		fault = r.env.prepareSettings(meta.Name, meta.Settings)
-	}
-	if fault == nil && group.IsLong(meta.Name) {
-		fault = r.env.broker.Levels().Prepare(broker.Level7, "a group with such a long name")
-	}
-	if fault == nil {
-		fault = r.claim(ctx, &meta)
-	}
-	if fault != nil {
-		return meta, fault
-	}
-	meta, err = catalog.CreateGroup(ctx, store, meta)
-	if err != nil && !errors.Is(err, catalog.ErrExists) {
-		return meta, metadataFailed(meta.Name, "created", err)
-	}
-	return meta, nil
-}
-
-// claim prepares the creation of a group in this coordinator partition.
-func (r *registry) claim(ctx context.Context, meta *catalog.Group) *errcode.Error {
-	first := !r.hasStoredGroup()
-	fault := r.env.partition.Claim(ctx, meta.Name)
-	if fault == nil && first && !meta.Volatile { // a consumer has the coordinator partition of its stream, which is always asked
-		fault = r.env.partition.Announce(ctx)
-	}
-	if topic, _, scoped := strings.Cut(meta.Name, ":"); scoped && fault == nil {
-		set, _ := group.ParseSettings(meta.Settings) // newGroup reports an error
-		fault = r.env.readersChange(ctx, set.Records.Patterns(), topic)
-	}
-	return fault
-}
-
-func (r *registry) hasStoredGroup() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.index.stored > 0
-}
-
 // replace replaces all groups by stored ones, with their states and checkpoints by group id.
 func (r *registry) replace(all []catalog.Group, saved map[string]*entry.State, copies map[string]catalog.Checkpoint) {
 	r.mu.Lock()
@@ -264,11 +161,10 @@ func (r *registry) replace(all []catalog.Group, saved map[string]*entry.State, c
 	}
 	r.index = groupIndex{}
 	for _, meta := range all {
-		g, err := r.newGroup(meta)
-		if err != nil {
-			r.env.log.Error("consumer group is not served, because its settings cannot be read", "group", meta.Name, "err", err)
-			r.unserved.Store(true)
-			continue
+		g := r.newGroup(meta)
+		if g.damage != "" {
+			r.env.log.Error("consumer group is not served, because its settings cannot be read", "group", meta.Name, "err", g.damage,
+				"do", "delete it with trunkline group rm, and create it again")
 		}
 		if s := saved[meta.ID]; s != nil {
 			g.restore(s)

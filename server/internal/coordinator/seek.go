@@ -27,12 +27,10 @@ type seekKind uint8
 
 const (
 	seekMoves    seekKind = iota
-	seekCreates           // the positions are the group's first ones, and need no unlockToStoreAheadLocked
 	seekRestarts          // the deliveries are numbered from 1 again
 )
 
 func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, kind seekKind) (answer.Moves, *errcode.Error) {
-	isNew := kind == seekCreates
 	if kind != seekMoves {
 		r.Repeat = request.RepeatAlways
 	}
@@ -75,7 +73,7 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, kin
 	g.mu.Lock()
 	if g.kinds.statusLocked().total > 0 && !r.Force {
 		fault = g.errActive()
-	} else if !isNew {
+	} else {
 		fault = g.unlockToStoreAheadLocked(plans)
 	}
 	if fault != nil {
@@ -98,11 +96,8 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, kin
 	}
 	g.mu.Unlock()
 	fault = <-stored
-	if fault != nil && !isNew {
-		fault = errcode.Wrap(errcode.StorageUnknown, fault, "the offsets were reset, but a restart may undo that: "+fault.What, "try again")
-	}
 	if fault != nil {
-		return moves, fault
+		return moves, errcode.Wrap(errcode.StorageUnknown, fault, "the offsets were reset, but a restart may undo that: "+fault.What, "try again")
 	}
 	c.env.log.Info("offsets of a consumer group were reset", "group", name, "partitions", len(plans))
 	return moves, nil

@@ -52,6 +52,7 @@ type saving struct {
 	failed  atomic.Bool            // changes were not stored
 	due     time.Time              // when changes are stored; zero: there are none
 	waiting []func(*errcode.Error) // for the next changes to be stored
+	ahead   storingAhead
 }
 
 // replies is what deliveries and their reply subjects are made of, see subjectLocked.
@@ -60,6 +61,7 @@ type replies struct {
 	streams   map[string]string // names of topics by their names in reply subjects
 	subjects  jetstream.SubjectWriter
 	delivered uint64 // deliveries in this term
+	run       int64  // random, see runs.go
 }
 
 // counts are what GROUP INFO and CONSUMER.INFO report.
@@ -83,7 +85,7 @@ func newSender(core *groupCore, positions *positionSet, topics *topicSet, native
 		delays:    make(map[entry.LogID]time.Time),
 		parts:     partitionTable{byName: make(map[group.Partition]*sharedPartition)},
 		api:       newAPIConsumer(&core.meta),
-		replies:   replies{streams: make(map[string]string)},
+		replies:   replies{streams: make(map[string]string), run: newRun()},
 	}
 	s.letters = deadLetters{group: core, parts: &s.parts, progress: s, box: semaphore.NewWeighted(1)}
 	s.shares.sender = s
@@ -106,7 +108,9 @@ func (s *sender) setMembers() {
 // alterLocked applies changed settings. ack and order change only without members.
 func (s *sender) alterLocked(before group.Rules) {
 	s.setMembers()
-	s.api.pauseEnd = newAPIConsumer(&s.group.meta).pauseEnd
+	api := newAPIConsumer(&s.group.meta)
+	s.api.pauseEnd = api.pauseEnd
+	s.api.isPaused = api.isPaused
 	set := s.group.set.Records
 	for _, session := range s.shares.byID {
 		session.fetch.endLocked() // the group may not admit share consumers any more
@@ -116,7 +120,7 @@ func (s *sender) alterLocked(before group.Rules) {
 			p.records.SetRules(s.group.set.Rules())
 			continue
 		}
-		retries := p.records.Retried(true)
+		retries := p.takeRetriesLocked()
 		s.renewLocked(p, p.records.Position(), p.records.DoneAbove())
 		if set.Explicit {
 			p.records.SetRetries(retries)
@@ -149,6 +153,7 @@ func (s *sender) startLocked() {
 
 // tickLocked wakes the goroutine, and starts it if it has work without members.
 func (s *sender) tickLocked() {
+	s.followPauseLocked()
 	s.signal()
 	if s.api.name != "" || s.saving.failed.Load() {
 		s.startLocked() // see updateAloneLocked and scheduleRetry
@@ -221,6 +226,7 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 		}
 		s.blockUnaskedLocked(m)
 	}
+	s.storeAheadLocked()
 	s.updateAloneLocked(now)
 	if s.saving.failed.Swap(false) {
 		s.saving.due = now.Add(saveRetry)
@@ -228,6 +234,11 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 		for _, p := range s.parts.list {
 			p.changed = true
 			p.incomplete = true
+		}
+	}
+	if len(s.consumers) == 0 {
+		for _, p := range s.parts.list {
+			s.withdrawLocked(p, now)
 		}
 	}
 	lingers := len(s.consumers) == 0 && s.lingersLocked(now)
@@ -247,18 +258,24 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 		s.retryRestoredLocked()
 	}
 	next = s.checkAt
-	earlier := func(t time.Time) {
-		if !t.IsZero() && t.Before(next) {
-			next = t
-		}
-	}
-	earlier(s.saving.due)
+	earlier := func(t time.Time) { next = earliest(next, t) }
 	earlier(s.group.dispatch.releaseLocked(s, now))
 	earlier(s.updateLocked(now))
 	s.members.Isolating = slices.ContainsFunc(s.parts.list, func(p *sharedPartition) bool {
 		return p.records.HasSuspects() && p.log != nil && !now.Before(p.pausedUntil)
 	})
-	ready := s.positions.isStartStoredLocked() && !g.isFrozenLocked() // the start is stored before the first delivery
+	work, wake := s.findWorkLocked(now)
+	earlier(wake)
+	earlier(s.saving.due)
+	return work, next
+}
+
+// findWorkLocked returns the partitions that have something to deliver, and when that may change without an event, or zero.
+func (s *sender) findWorkLocked(now time.Time) (work []*sharedPartition, next time.Time) {
+	g := s.group
+	earlier := func(t time.Time) { next = earliest(next, t) }
+	isStored := s.positions.isStartStoredLocked() && !s.saving.ahead.isInFlight // the start is stored before the first delivery
+	ready := isStored && !g.isFrozenLocked() && !g.env.isSuspended()
 	idle := ready
 	var unclaimed []*sharedPartition
 	room := !g.dispatch.isFullLocked(s)
@@ -281,7 +298,11 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 				unclaimed = append(unclaimed, p)
 			default:
 				work = append(work, p)
+				continue
 			}
+		}
+		if !s.saving.ahead.isInFlight {
+			s.withdrawLocked(p, now)
 		}
 	}
 	earlier(s.shares.beginRoundLocked(now, work, unclaimed))
@@ -295,30 +316,37 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 	return work, next
 }
 
+// earliest returns the earlier of two times, of which a zero time stands for never.
+func earliest(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
 // updateLocked handles timeouts and deleted records in all partitions. It returns the time of the next call.
 func (s *sender) updateLocked(now time.Time) (next time.Time) {
-	if s.group.isFrozenLocked() {
+	if s.group.isFrozenLocked() || s.group.env.isSuspended() {
 		return time.Time{}
 	}
 	for _, p := range s.parts.list {
 		if p.log == nil {
 			continue
 		}
+		if p.log.Truncations() != p.truncations { // first, so that no new record is given up in place of a lost one
+			s.truncateLocked(p)
+		}
 		s.trimLocked(p)
 		p.ageCacheLocked(now)
-		p.records.Tick(now)
-		s.giveUpLocked(p, now)
+		if !s.positions.restored[p.name] {
+			p.records.Tick(now)
+			s.giveUpLocked(p, now)
+			next = earliest(next, p.records.Deadline())
+		}
 		if p.records.Changed() {
 			s.changedLocked(p, now)
 		}
-		for _, t := range [2]time.Time{s.saving.due, p.records.Deadline()} {
-			if !t.IsZero() && (next.IsZero() || t.Before(next)) {
-				next = t
-			}
-		}
-		if p.log.Truncations() != p.truncations {
-			s.truncateLocked(p)
-		}
+		next = earliest(next, s.saving.due)
 	}
 	return next
 }

@@ -64,7 +64,7 @@ func (ss *shareSession) checkAcksLocked(p *sharedPartition, one *share.Partition
 		for off := a.From; off < a.To; off++ {
 			switch {
 			case p.records.IsHeldBy(off, ss.consumer.id):
-			case a.Stamp != origin.Stamp:
+			case a.Stamp != origin.Stamp, !p.hasRecordOf(a.FirstRun(), off):
 				return share.ErrNotHeld
 			case p.hasEndedLocked(off): // the session's broker has checked that the client got it, and has not acknowledged it
 			case a.Run == origin.Run || !s.acceptsLateLocked(p, off, a.Type):
@@ -93,7 +93,7 @@ func (s *sender) acceptsLateLocked(p *sharedPartition, off record.Offset, kind s
 		return false
 	}
 	// The acknowledgement of an earlier record with its key may be lost. That record would then be the last one.
-	return !s.group.set.Records.KeyOrder && (off < p.log.HighWatermark() || group.IsSpare(off))
+	return !s.group.set.Records.KeyOrder
 }
 
 // applyAcksLocked applies checked acknowledgements, and reports whether they must be stored.
@@ -104,7 +104,7 @@ func (ss *shareSession) applyAcksLocked(p *sharedPartition, acks []share.Ack, no
 		if a.Type != share.Renew && a.Type != share.Release {
 			s.counts.ackedAt = now
 		}
-		if a.Run != s.group.env.run { // the record may be done already, by an entry that has failed
+		if a.Run != p.runs.current { // the record may be done already, by an entry that has failed
 			p.incomplete = true
 		}
 		for off := a.From; off < a.To; off++ {

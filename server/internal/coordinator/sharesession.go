@@ -127,7 +127,7 @@ func (g *Group) beginShare(r *share.Request) (*shareAcks, *shareFetch, *errcode.
 func (g *Group) endShare(fetch *shareFetch) share.Reply {
 	g.mu.Lock()
 	fetch.endLocked()
-	reply := share.Reply{Mark: share.Mark{Run: g.env.run, Delivery: g.sender.members.Deliveries()}, LockTime: g.set.Records.AckWait}
+	reply := share.Reply{Mark: share.Mark{Run: g.sender.replies.run, Delivery: g.sender.members.Deliveries()}, LockTime: g.set.Records.AckWait}
 	if waits := g.set.Records.Backoff; len(waits) > 0 {
 		reply.LockTime = slices.Min(waits)
 	}
@@ -154,7 +154,7 @@ func (all *shareSessions) sessionLocked(r *share.Request) *shareSession {
 func (ss *shareSession) recallUnseenLocked(seen share.Mark, now time.Time) {
 	s := ss.consumer.sender
 	ss.fetch.endLocked()
-	if seen.Run != s.group.env.run {
+	if seen.Run != s.replies.run {
 		seen.Delivery = 0
 	}
 	if ss.newest <= seen.Delivery {
@@ -250,7 +250,7 @@ func (all *shareSessions) progressOfLocked(member string) (inFlight int, finishe
 func (s *sender) originLocked(p *sharedPartition) share.Origin {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(s.group.meta.ID))
-	return share.Origin{Run: s.group.env.run, Stamp: int64(h.Sum32()) + p.stamp}
+	return share.Origin{Run: p.runs.current, Stamp: int64(h.Sum32()) + p.stamp}
 }
 
 // A session is no Member and has no connection here, so most calls of Receiver mean nothing to it.

@@ -186,7 +186,7 @@ func TestShareConfirmsARepeatedAcknowledgementOnlyWhenItIsStored(t *testing.T) {
 		f.expect("fetch", s.call(2), "0#1 1#1")
 		f.apply(fillDisk)
 		f.expect("on a full disk", s.call(0, s.ack(1, share.Accept)), errcode.StorageFull)
-		s.origin.Run = share.Repeated
+		s.origin.Run = s.origin.Repeated()
 		f.expect("again on a full disk", s.call(0, s.ack(1, share.Accept)), errcode.StorageFull)
 		freeDisk(f)
 		f.expect("with room", s.call(0, s.ack(1, share.Accept)), "")

@@ -117,7 +117,7 @@ const reasonMoved = "the group, its committed offset or the partition has moved 
 
 // whyNotCurrentLocked returns "" if a holder may acknowledge a delivery. p may be nil.
 func (s *sender) whyNotCurrentLocked(p *sharedPartition, d *jetstream.Delivery, holder group.Holder) string {
-	if p == nil || !d.SameGeneration(p.stamp) {
+	if p == nil || !d.SameGeneration(p.stamp) || !p.hasRecordOf(d.Run, d.Offset) {
 		return reasonMoved
 	}
 	switch other := p.records.HolderOf(d.Offset); {
@@ -127,7 +127,7 @@ func (s *sender) whyNotCurrentLocked(p *sharedPartition, d *jetstream.Delivery, 
 		return "another transaction has acknowledged it"
 	case p.records.State(d.Offset) == group.Done || p.records.IsGivenUp(d.Offset):
 		return "it is finished"
-	case d.Run != s.group.env.run:
+	case d.Run != p.runs.current:
 		return reasonMoved
 	case !p.records.IsNewest(d.Offset, d.Attempt), p.isOrdered() && !p.records.IsInFlight(d.Offset, d.Attempt):
 		return "it is delivered again"

@@ -47,9 +47,6 @@ func (c *Coordinator) ChangedGroups(ctx context.Context, after Cursor, confirms 
 	if fault == nil && confirms {
 		fault = c.env.stateLog.CheckRole(ctx)
 	}
-	if fault == nil && c.groups.unserved.Load() {
-		fault = errcode.New(errcode.StorageUnavailable, "a group in "+c.env.address()+" is not served", "see the server's log")
-	}
 	if fault != nil {
 		return result, fault
 	}

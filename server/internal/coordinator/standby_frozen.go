@@ -34,6 +34,9 @@ func isCopiable(meta *catalog.Group) bool { return !meta.Volatile && !group.IsLo
 
 // checkFollowsLocked is checkFrozenLocked for the changes of an open transaction, which a fence admits.
 func (g *groupCore) checkFollowsLocked() *errcode.Error {
+	if fault := g.checkIntact(); fault != nil {
+		return fault
+	}
 	mirror := g.meta.Mirror
 	if t := g.copiedStreamLocked(); t != nil && t.Set.IsKept {
 		return t.Set.CheckWritable(t.Meta.Name)
@@ -153,7 +156,9 @@ func (c *Coordinator) ConfirmFence(ctx context.Context) *errcode.Error {
 			fmt.Sprintf("transaction %.64q has not ended; wait for it, or end it with trunkline transaction abort", open[0].Name), "try again")
 	}
 	for _, g := range c.groups.all() {
-		_ = g.checkFrozen() // its lock waits for a change that has begun before the fence
+		g.mu.Lock() // waits for a change that has begun before the fence
+		g.delivery.saveInFlightLocked(nil)
+		g.mu.Unlock()
 	}
 	if !c.env.stateLog.IsIdle() {
 		return c.env.stateLog.Flush(ctx)

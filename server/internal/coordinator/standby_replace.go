@@ -25,16 +25,13 @@ func (c *Coordinator) Replace(ctx context.Context, from *mirroring.Replacement) 
 	if from.IsDeleted {
 		return c.deleteCopy(ctx, from)
 	}
-	set, err := group.ParseSettings(from.Settings)
-	if err != nil {
-		return errcode.From(err, errcode.BadSetting)
-	}
-	if fault := cmp.Or(group.CheckName(from.Name), c.env.checkServed(&from.Group)); fault != nil {
+	meta := metaOf(&from.Group)
+	meta.ID = from.ID
+	meta.Mirror = from.Mirror
+	set, fault := checkSettings(&meta)
+	fault = cmp.Or(fault, group.CheckName(from.Name), c.env.checkServed(&from.Group))
+	if fault != nil {
 		return fault
-	}
-	meta := catalog.Group{
-		Name: from.Name, ID: from.ID, Settings: from.Settings, Consumer: from.Consumer, Owner: from.Owner,
-		Transient: from.Transient, Mirror: from.Mirror,
 	}
 	if local, isMirrored := cutMirrored(meta.Consumer); isMirrored { // the source has copied the consumer from NATS
 		meta.Consumer = local
@@ -168,6 +165,7 @@ func (s *sender) dropProgressLocked() {
 		s.removeLocked(p)
 	}
 	clear(s.delays)
+	s.replies.run = newRun() // the logs may be truncated meanwhile
 	s.counts = counts{}
 	s.letters.redriven = nil
 }

@@ -152,7 +152,7 @@ func (m *groupsMachine) Snapshot() error {
 	if fault := m.transactions.Snapshot(); fault != nil {
 		return fault
 	}
-	all := m.groups.all()
+	all := m.groups.withUnfinished()
 	results := make(chan *errcode.Error, len(all))
 	for _, g := range all {
 		g.mu.Lock()

@@ -10,12 +10,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 )
 
-const (
-	// positionsPerEntry limits the size of most entries.
-	positionsPerEntry = 2000
-	// positionBytes is how much metadata counts as one more position.
-	positionBytes = 100
-)
+// positionsPerEntry limits the weight of most entries.
+const positionsPerEntry = 2000
 
 // store stores an entry after the earlier ones. done is called once, possibly before store returns, and must not block.
 func (g *groupCore) store(e entry.Entry, done func(*errcode.Error)) {
@@ -70,12 +66,14 @@ func (g *Group) snapshotLocked(done func(*errcode.Error)) {
 	chunks := make([][]entry.Position, 1)
 	weight := 0
 	for _, p := range g.state.Positions() {
-		if weight >= positionsPerEntry {
-			chunks = append(chunks, nil)
-			weight = 0
+		for _, part := range g.delivered.completeEntryLocked(p).Split() {
+			if weight >= positionsPerEntry {
+				chunks = append(chunks, nil)
+				weight = 0
+			}
+			weight += part.Weight()
+			chunks[len(chunks)-1] = append(chunks[len(chunks)-1], part)
 		}
-		weight += 1 + len(p.Metadata)/positionBytes
-		chunks[len(chunks)-1] = append(chunks[len(chunks)-1], g.delivered.completeEntryLocked(p))
 	}
 	parts := len(chunks)
 	first := entry.Entry{Snapshot: true, Undecided: g.topics.undecidedLocked()}

@@ -56,21 +56,14 @@ func (c *Coordinator) CreateConsumer(ctx context.Context, s StreamConsumer, star
 		return err
 	}
 	c.env.keepFailed(name, &s.Settings)
-	if err := s.Settings.Check(); err != nil {
+	if err := s.Settings.CheckStorable(); err != nil {
 		return err
 	}
-	_, created, err := c.groups.ensure(ctx, catalog.Group{Name: name, Settings: s.Settings.Text(), Consumer: s.Config, Owner: s.Owner})
+	first, err := c.resolveStart(ctx, start)
 	if err != nil {
 		return err
 	}
-	if !created {
-		return errcode.New(errcode.GroupExists, fmt.Sprintf("group %s exists", name), "use it, or choose another name")
-	}
-	_, err = c.seek(ctx, request.Seek{Name: name, To: start}, time.Now().UnixMilli(), seekCreates)
-	if err != nil {
-		_ = c.Delete(context.WithoutCancel(ctx), name, true) // else it would begin elsewhere
-	}
-	return err
+	return c.createAt(ctx, catalog.Group{Name: name, Settings: s.Settings.Text(), Consumer: s.Config, Owner: s.Owner}, first)
 }
 
 // AlterConsumer changes the settings of a consumer, except for those that JetStream does not have.
@@ -220,7 +213,7 @@ type unread struct {
 
 	// An earlier coordinator may have got further than next.
 	nextNew record.Offset // the records below it were delivered
-	done    group.Ranges  // from next on
+	done    group.Ranges  // from next on: the records that are finished or open
 }
 
 // addTo counts the records. After an error, it also counts records that the filter does not select.
@@ -293,7 +286,13 @@ func (g *Group) readProgress() (c Progress, rest []unread) {
 		c.Pending += int64(open.Undelivered)
 		if log != nil {
 			nextNew := max(next, min(p.records.NextNew(), log.ReadBound()))
-			rest = append(rest, unread{log, next, s.filter, nextNew, slices.Clone(p.records.DoneAbove()).From(next)})
+			counted := slices.Clone(p.records.DoneAbove())
+			for _, off := range p.records.OpenOffsets() { // those of an earlier term may be after next
+				if off >= next && !group.IsSpare(off) {
+					counted = counted.Add(group.Range{From: off, To: off + 1})
+				}
+			}
+			rest = append(rest, unread{log, next, s.filter, nextNew, counted.From(next)})
 		}
 	}
 	c.AckFloor.Consumer = s.replies.delivered - min(above, s.replies.delivered)

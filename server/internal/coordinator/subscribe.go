@@ -51,6 +51,8 @@ type Delivery struct {
 	Explicit   bool   // the client acknowledges the record
 	Number     uint64 // of this delivery in the group, from 1 on in each term
 	Generation int64  // as in Reply
+	// IsProbe asks a Waiter not to send the record, but to return whether it would, after the earlier probes since Begin.
+	IsProbe bool
 
 	sender *sender
 	part   *sharedPartition
@@ -85,7 +87,6 @@ const (
 	SentComplete            // Consumer.Progress will not report the record
 	Full                    // the record was not queued. Consumer.Progress is called when there is room
 	Ended                   // the record was not queued, because the subscription has ended
-	Declined                // like Full, but the next attempt has a new Backlog
 )
 
 // QueueRequest describes a queue subscription.

@@ -12,10 +12,7 @@ import (
 // successful Confirm is not enough.
 func TestSubscriptionIsRefusedWhileItsStartIsNotStored(t *testing.T) {
 	for _, failure := range []*errcode.Error{nil, errcode.New(errcode.StorageFull, "the disk is full", "")} {
-		g, err := stalledCoordinator(t).groups.newGroup(catalog.Group{Name: "jobs:workers", Settings: group.QueueSettings().Text()})
-		if err != nil {
-			t.Fatal(err)
-		}
+		g := stalledCoordinator(t).groups.newGroup(catalog.Group{Name: "jobs:workers", Settings: group.QueueSettings().Text()})
 		m := g.sender.addLocked(nil)
 		g.native.members, g.positions.unstored, m.confirming = map[string]Member{m.memberID: m}, failure != nil, true
 		fault := m.confirmStart(t.Context())

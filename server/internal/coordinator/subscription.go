@@ -61,9 +61,12 @@ func (m *Consumer) Start() {
 		return
 	}
 	m.started = true
-	if s.group.dispatch.isPacedLocked(s, m) {
+	switch {
+	case s.group.dispatch.isPacedLocked(s, m):
 		s.members.AddPaced(m.id)
-	} else {
+	case m.waiter != nil:
+		s.members.AddJetStream(m.id)
+	default:
 		s.members.Add(m.id)
 	}
 	if s.api.name != "" {
@@ -101,7 +104,7 @@ func (m *Consumer) Stop(seen *jetstream.Delivery) {
 	defer s.group.mu.Unlock()
 	if now := time.Now(); s.group.set.Records.Explicit && !m.left {
 		last := uint64(0)
-		if seen != nil && seen.Run == s.group.env.run {
+		if seen != nil && s.isOfThisTermLocked(seen) {
 			last = seen.Count + s.members.Deliveries() - s.replies.delivered
 		}
 		for _, p := range s.parts.list {

@@ -24,8 +24,6 @@ type progress interface {
 	resumeLocked(at group.Partition, log *commitlog.Partition)
 	// recordsLocked returns a partition whose single records are part of the progress, or nil.
 	recordsLocked(at group.Partition) *sharedPartition
-	// saveInFlightLocked stores the deliveries in flight. If it returns true, stored gets the outcome and must have room.
-	saveInFlightLocked(stored chan<- *errcode.Error) bool
 }
 
 // positionRules is the part of progress that decides where positions begin, and when they are compared with their logs.
@@ -93,8 +91,6 @@ func (op offsetProgress) importLocked(_ []group.StoredPosition, _ *entry.State, 
 	}
 }
 
-func (offsetProgress) saveInFlightLocked(chan<- *errcode.Error) bool { return false }
-
 func (offsetProgress) prepareFilter(context.Context, []string) (resume func(), _ *errcode.Error) {
 	return func() {}, nil
 }
@@ -132,6 +128,7 @@ func (offsetProgress) reserveLetters(context.Context) (release func(), _ error) 
 type recordProgress struct{ sender *sender }
 
 func (rp recordProgress) restoreLocked(positions []group.StoredPosition, from *entry.State) {
+	rp.sender.migrateRunsLocked(from)
 	rp.sender.restore(positions, from)
 	if len(from.Topics) == 0 {
 		return
@@ -159,15 +156,8 @@ func (recordProgress) exportLocked(p *sharedPartition, e entry.Position) entry.P
 	e.Done = entry.AppendRanges(nil, done, next)
 	e.Copies = entry.CopiesOf(p.reportedCopiesLocked())
 	e.Tried = entry.RetriesOf(p.records.Retries())
+	e.Runs = p.exportedRunsLocked()
 	return e
-}
-
-func (rp recordProgress) saveInFlightLocked(stored chan<- *errcode.Error) bool {
-	hasChanged := rp.sender.countInFlightLocked()
-	if hasChanged {
-		rp.sender.saveLocked(func(err *errcode.Error) { stored <- err })
-	}
-	return hasChanged
 }
 
 func (rp recordProgress) fixedPattern() (pattern string, ok bool) {

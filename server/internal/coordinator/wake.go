@@ -4,8 +4,8 @@ import (
 	"context"
 	"sync"
 
+	"github.com/trunkline-mq/trunkline/internal/patterntree"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/patterntree"
 )
 
 // A sender watches its logs, so each publish wakes it. A consumer whose filter rarely matches shares a subjectWatch with

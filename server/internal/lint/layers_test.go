@@ -27,7 +27,7 @@ var layers = map[string][]string{
 	"protocol/journal":                 {"protocol/kafkalog", "protocol/record"},
 	"protocol/kafkalog":                {"protocol/partition", "protocol/record"},
 	"protocol/timestamp":               {},
-	"protocol/address":                 {"protocol/errcode", "protocol/partition", "protocol/record", "protocol/timestamp"},
+	"protocol/address":                 {"protocol/errcode", "protocol/partition", "protocol/record", "protocol/timestamp", "internal/patterntree"},
 	"protocol/internal/headerblock":    {"protocol/errcode", "protocol/record", "protocol/timestamp"},
 	"protocol/line":                    {"protocol/internal/headerblock", "protocol/errcode", "protocol/record", "protocol/timestamp"},
 	"protocol/answer":                  {"protocol/errcode", "protocol/partition", "protocol/record", "protocol/timestamp"},
@@ -113,6 +113,7 @@ var layers = map[string][]string{
 	"internal/words":       {"protocol"},
 	"internal/group":       {"protocol", "internal/offsetrange"},
 	"internal/offsetrange": {"protocol"},
+	"internal/patterntree": {},
 	"internal/wake":        {},
 	"internal/iolock":      {},
 	"internal/logio":       {"protocol", "plugins/storage"},
@@ -137,7 +138,7 @@ var layers = map[string][]string{
 	"internal/secretfile":       {},
 	"internal/testcert":         {},
 	"internal/testenv":          {},
-	"internal/setting":          {"protocol"},
+	"internal/setting":          {"protocol", "internal/patterntree"},
 	"internal/dirent":           {},
 	"internal/tlsconf":          {},
 	"internal/tombstone":        {"protocol"},
@@ -252,7 +253,7 @@ var layers = map[string][]string{
 // those after it, the contracts of plugins and the protocol.
 var serverFolders = []string{
 	"program", "mirror", "quorum", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "placement",
-	"replica", "classicgroup", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "patterntree", "transform", "seeded", "lint",
+	"replica", "classicgroup", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "transform", "seeded", "lint",
 }
 
 // frontMay is what front ends may import of the server. They see the log only through service/handle. Package classicgroup has

@@ -31,7 +31,8 @@ const (
 
 // assignments is this broker's copy of the assignments in the metadata store, and writes changes of them.
 type assignments struct {
-	elected atomic.Pointer[func(topicID string, id partition.ID)] // see Manager.OnElection
+	elected atomic.Pointer[func(topicID string, id partition.ID)]               // see Manager.OnElection
+	handing atomic.Pointer[func(topicID string, id partition.ID) (undo func())] // see Manager.BeforeHandover
 
 	store   func(ctx context.Context) (metadata.Store, error)
 	changed func(id catalog.PartID)

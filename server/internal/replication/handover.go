@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
@@ -102,14 +103,14 @@ func (d *driver) reviewLeadership(now time.Time) (pending bool) {
 	h := handover{drain: drainTime}
 	switch {
 	case stalled > m.opt.stallMax():
-		h = handover{reason: "it cannot commit records", force: true}
+		h = handover{reason: "it cannot commit records", force: true, isStalled: true}
 	case d.givesUp(now):
 		h.reason = "its log refuses records"
 	case now.Sub(l.searched) > searchPause && d.part.hasDiskTrouble(m.opt.hangMax()):
 		l.searched = now
 		h.reason = "a write to its disk has failed"
 		if d.part.diskHangs() {
-			h = handover{reason: "its disk hangs", force: true}
+			h = handover{reason: "its disk hangs", force: true, isStalled: true}
 		}
 		d.spawn(func() { d.leaveDisk(h) })
 		return true
@@ -167,6 +168,8 @@ type handover struct {
 	to     replica.Incarnation // the zero value: any replica in sync
 	drain  time.Duration       // limits the wait until all records are committed
 	force  bool                // hand over even if they are not, or if the successor cannot be reached
+
+	isStalled bool // the leader cannot store anything before it hands over
 }
 
 // handOver makes another replica the leader. Publishes wait meanwhile and then go to the new leader, so none fails.
@@ -175,6 +178,14 @@ func (d *driver) handOver(ctx context.Context, h handover) {
 		return
 	}
 	defer d.setHanding(false)
+	if prepare := d.part.m.assignments.handing.Load(); prepare != nil && !h.isStalled {
+		undo := (*prepare)(d.part.id.TopicID, partition.ID(d.part.id.Partition))
+		defer func() {
+			if d.leads() {
+				undo()
+			}
+		}()
+	}
 	d.replica.SetHanding(true)
 	defer d.replica.SetHanding(false)
 	for end := time.Now().Add(h.drain); !d.isSettled(h.to) && time.Now().Before(end) && d.hasSuccessor() && sleep(ctx, drainPause); {

@@ -303,6 +303,12 @@ func (m *Manager) OnElection(elected func(topicID string, id partition.ID)) {
 	m.assignments.elected.Store(&elected)
 }
 
+// BeforeHandover makes the manager call prepare while this broker can still write to a partition that it is about to hand
+// over, and undo if it then remains the leader. prepare may wait for a few seconds.
+func (m *Manager) BeforeHandover(prepare func(topicID string, id partition.ID) (undo func())) {
+	m.assignments.handing.Store(&prepare)
+}
+
 // StoppedInOrder reports whether the previous process of this broker synced all its logs when it stopped.
 func (m *Manager) StoppedInOrder() bool { return m.checkpoint.wasClean }
 

@@ -185,7 +185,7 @@ func (a backupAdmin) checkRestore(ctx context.Context, r *request.Restore) (any,
 	if err := a.checkPlan(ctx, &plan); err != nil || plan.Level == 0 && !plan.Warn {
 		return "", err
 	}
-	result := backup.RestoreCheck{Level: broker.Level9}
+	result := backup.RestoreCheck{Level: broker.Level11}
 	for i := range plan.Topics {
 		if set, _ := a.restoredSettings(&plan.Topics[i]); plan.Warn { // checkPlan has accepted the settings
 			result.Warnings = append(result.Warnings, a.broker.Restores().Warnings(ctx, &plan.Topics[i], &set)...)

@@ -196,6 +196,8 @@ type Remote = roster.Remote
 
 // Groups finds the coordinator partitions of consumer groups; see roster.Roster.
 type Groups interface {
+	// Partitions returns all coordinator partitions that this broker knows of.
+	Partitions() []*CoordinatorPartition
 	Known(group string) *CoordinatorPartition
 	Elected() <-chan struct{}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"math"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
@@ -85,8 +86,10 @@ func (c *Caller) AuthorizeShare(name string) *errcode.Error {
 	return nil
 }
 
-// LockTime returns the time for the acknowledgement of a record.
-func (s *ShareSession) LockTime() time.Duration { return s.lockTime }
+// LockMillis returns the time for the acknowledgement of a record, within the range of Kafka's field.
+func (s *ShareSession) LockMillis() int32 {
+	return int32(min(s.lockTime.Milliseconds(), math.MaxInt32))
+}
 
 // Bytes estimates the memory of the session.
 func (s *ShareSession) Bytes() int {

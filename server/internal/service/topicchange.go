@@ -63,8 +63,9 @@ func (a topicAdmin) addTopic(ctx context.Context, name string, topic broker.NewT
 // subjects, except for those that the topic has recorded before.
 func (c *Caller) checkSubjects(t *setting.Topic, recorded []string) *errcode.Error {
 	s := c.svc
+	recorded = slices.Sorted(slices.Values(recorded))
 	for _, p := range t.Patterns() {
-		if !slices.Contains(recorded, p) {
+		if _, wasRecorded := slices.BinarySearch(recorded, p); !wasRecorded {
 			needed := p
 			if a, _ := access.ParseAdvisory(Topic(p)); strings.Contains(a.Stream, "_") && s.StreamTopic(a.Stream) == nil {
 				needed = ">" // a later topic with . for _ would have these advisories

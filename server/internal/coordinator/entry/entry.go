@@ -75,6 +75,7 @@ type Position struct {
 	Reset    bool               `json:"reset,omitempty"` // earlier entries about finished records do not count
 	Moves    int64              `json:"moves,omitempty"` // how often the position was moved
 	Tried    []Retry            `json:"tried,omitempty"`
+	Runs     []Run              `json:"runs,omitzero"`      // nil: as before
 	Copies   []Copies           `json:"copies,omitempty"`   // only with Reset
 	Uncopied []record.Offset    `json:"uncopied,omitempty"` // records with copies that are done
 }
@@ -87,12 +88,44 @@ type Copies struct {
 	Floor   record.Offset      `json:"floor,omitempty"` // see group.Copy
 }
 
-// Retry is a record that was delivered and is not done: its offset, its deliveries, the end of its delay in
-// milliseconds since the epoch or 0, and its suspicion. Missing numbers are 0, and further ones are ignored.
-type Retry [4]int64
+// Run is the number in the reply subjects of some deliveries, and an offset. Below that offset, the log still has the records
+// that these deliveries had.
+type Run [2]int64
+
+// triedMax limits the retries in a part of Split.
+const triedMax = 100_000
+
+// Split returns positions that have the effect of p if they are applied in their order, and of which each fits into an entry.
+func (p Position) Split() []Position {
+	all := []Position{p}
+	if len(p.Tried) <= triedMax {
+		return all
+	}
+	all[0].Tried = p.Tried[:triedMax]
+	for tried := range slices.Chunk(p.Tried[triedMax:], triedMax) {
+		part := p
+		part.Reset = false
+		part.Done = nil
+		part.Copies = nil
+		part.Uncopied = nil
+		part.Tried = tried
+		all = append(all, part)
+	}
+	return all
+}
+
+// PositionBytes is how much metadata counts as one more position.
+const PositionBytes = 100
+
+// Weight returns the approximate size of p, as a multiple of that of a plain position.
+func (p *Position) Weight() int { return 1 + len(p.Metadata)/PositionBytes + len(p.Tried)/100 }
+
+// Retry is a record that was delivered and is not done: its offset, its deliveries, the end of its delay or its deadline in
+// milliseconds since the epoch or 0, its suspicion and its phase. Missing numbers are 0, and further ones are ignored.
+type Retry [5]int64
 
 func (e Retry) retry() group.Retry {
-	r := group.Retry{Attempts: int(e[1]), Suspicion: group.Suspicion(e[3])}
+	r := group.Retry{Attempts: int(e[1]), Suspicion: group.Suspicion(e[3]), Phase: group.Phase(e[4])}
 	if e[2] != 0 {
 		r.Until = delayEnd(e[2])
 	}
@@ -114,7 +147,7 @@ func RetriesOf(retries map[record.Offset]group.Retry) []Retry {
 	var all []Retry
 	for _, off := range slices.Sorted(maps.Keys(retries)) {
 		r := retries[off]
-		one := Retry{int64(off), int64(r.Attempts), 0, int64(r.Suspicion)}
+		one := Retry{int64(off), int64(r.Attempts), 0, int64(r.Suspicion), int64(r.Phase)}
 		if !r.Until.IsZero() {
 			one[2] = DelayMilli(r.Until)
 		}

@@ -2,7 +2,6 @@ package entry
 
 import (
 	"cmp"
-	"maps"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -32,7 +31,8 @@ type State struct {
 	Positions     map[group.Partition]group.StoredPosition
 	Done          map[group.Partition]group.Ranges // with share=records
 	Moves         map[group.Partition]int64
-	Retries       map[group.Partition]map[record.Offset]group.Retry
+	Retries       map[group.Partition]map[record.Offset]group.Retry // may include finished records, see Unfinished
+	Runs          map[LogID][]Run                                   // nil for a log: a release before 0.8.0 has stored its position
 	Copies        map[group.Partition]map[record.Offset]group.Copy
 	Ends          map[group.Partition]record.Offset // of logs in memory
 	Delays        map[LogID]time.Time
@@ -82,6 +82,7 @@ func (s *State) change(e Entry) {
 			Moves:     make(map[group.Partition]int64),
 			Copies:    make(map[group.Partition]map[record.Offset]group.Copy),
 			Retries:   make(map[group.Partition]map[record.Offset]group.Retry),
+			Runs:      make(map[LogID][]Run),
 			Ends:      make(map[group.Partition]record.Offset),
 			Delays:    make(map[LogID]time.Time),
 			Hidden:    make(map[LogID]group.Range),
@@ -127,6 +128,9 @@ func (s *State) change(e Entry) {
 		}
 		log := LogID{p.TopicID, p.Partition}
 		s.Moves[at] = p.Moves
+		if p.Runs != nil {
+			s.Runs[log] = p.Runs
+		}
 		s.Epochs[log] = p.Epoch
 		delete(s.Hidden, log)
 		if p.Hidden > 0 {
@@ -146,7 +150,6 @@ func (s *State) change(e Entry) {
 			}
 			s.Retries[at][record.Offset(tried[0])] = tried.retry()
 		}
-		maps.DeleteFunc(s.Retries[at], func(off record.Offset, _ group.Retry) bool { return off < p.Next && s.Copies[at][off] == group.Copy{} })
 		for _, r := range p.Done {
 			s.Done[at] = s.Done[at].Add(group.Range{From: r[0], To: r[1]})
 		}
@@ -154,4 +157,17 @@ func (s *State) change(e Entry) {
 			s.Done[at] = s.Done[at].From(p.Next)
 		}
 	}
+}
+
+// Unfinished returns the records of a partition that were delivered and are not done.
+func (s *State) Unfinished(at group.Partition) map[record.Offset]group.Retry {
+	all := make(map[record.Offset]group.Retry)
+	for off, r := range s.Retries[at] {
+		_, isCopied := s.Copies[at][off]
+		isDone := off < s.Positions[at].Next || s.Done[at].Contains(off)
+		if r.Attempts > 0 && (isCopied || !isDone) {
+			all[off] = r
+		}
+	}
+	return all
 }

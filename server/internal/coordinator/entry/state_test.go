@@ -66,7 +66,7 @@ func TestApplyKeepsFinishedRecordsUntilTheyAreReplaced(t *testing.T) {
 		}}})
 		s.Apply(Entry{Snapshot: row.isSnapshot, Positions: []Position{row.next}})
 		at := row.next.At()
-		if !slices.Equal(s.Done[at], row.done) || len(s.Retries[at]) != row.retries || len(s.Copies[at]) != row.copies {
+		if !slices.Equal(s.Done[at], row.done) || len(s.Unfinished(at)) != row.retries || len(s.Copies[at]) != row.copies {
 			t.Errorf("%s: got %v, retries %v and copies %v, want %v, %d and %d",
 				name, s.Done[at], s.Retries[at], s.Copies[at], row.done, row.retries, row.copies)
 		}

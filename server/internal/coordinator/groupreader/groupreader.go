@@ -23,6 +23,8 @@ type Reader struct {
 	Offset  record.Offset
 	Loaded  bool // Record was not sent yet
 	Allowed bool // the group has allowed to deliver it
+	// HasWaited is set if no member has taken Record, so that Pending may be outdated.
+	HasWaited bool
 
 	Filter   string               // of the cursor
 	Selected *subjectindex.Reader // finds the records that the filter selects; nil: all are selected
@@ -81,11 +83,19 @@ func (s *Reader) Read(ctx context.Context, log *commitlog.Partition, at record.O
 	s.Offset, s.Loaded, err = s.Cursor.Record(ctx, end, &s.Record)
 	s.isStalled = errors.Is(err, tier.ErrPending)
 	s.stalledAt = at
-	if s.Loaded && s.Selected != nil {
-		s.Pending, err = CountSelected(ctx, log, s.Selected, s.Offset+1)
-	} else if s.Loaded {
-		s.count(log, end)
+	if !s.Loaded {
+		return err
 	}
+	return s.Count(ctx, log)
+}
+
+// Count sets Pending for the record that is loaded.
+func (s *Reader) Count(ctx context.Context, log *commitlog.Partition) (err error) {
+	if s.Selected == nil {
+		s.count(log, log.ReadBound())
+		return nil
+	}
+	s.Pending, err = CountSelected(ctx, log, s.Selected, s.Offset+1)
 	return err
 }
 

@@ -87,7 +87,7 @@ func (cp *Partition) CheckLetters(owner string, sources []string, topic string, 
 
 // Close stops the background work. Members must have left before.
 func (r *Roster) Close() {
-	r.SaveDeliveries()
+	r.Suspend()
 	r.cancel()
 	r.tasks.Close()
 }
@@ -194,12 +194,26 @@ func (r *Roster) Find(ctx context.Context, group string, create bool) (*Partitio
 }
 
 // SaveDeliveries calls the method of all coordinators of this broker.
-func (r *Roster) SaveDeliveries() {
-	var saves sync.WaitGroup
+func (r *Roster) SaveDeliveries() { r.forEach((*coordinator.Coordinator).SaveDeliveries) }
+
+// Suspend suspends all coordinators of this broker, because it stops.
+func (r *Roster) Suspend() { r.forEach(func(c *coordinator.Coordinator) { c.Suspend() }) }
+
+// forEach calls a function for all coordinators at once.
+func (r *Roster) forEach(call func(*coordinator.Coordinator)) {
+	var calls sync.WaitGroup
 	for _, cp := range r.Partitions() {
-		saves.Go(cp.Current().SaveDeliveries)
+		calls.Go(func() { call(cp.Current()) })
 	}
-	saves.Wait()
+	calls.Wait()
+}
+
+// PrepareHandover suspends the coordinator of a partition, if that is one of __groups. Call undo if the handover fails.
+func (r *Roster) PrepareHandover(topicID string, id partition.ID) (undo func()) {
+	if t := r.broker.Groups().Topic(); t == nil || t.Meta.ID != topicID {
+		return func() {}
+	}
+	return r.partition(id).Current().Suspend()
 }
 
 // GivenUp returns how many records each group of this broker has given up, if any.

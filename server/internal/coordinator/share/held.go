@@ -58,8 +58,8 @@ type span struct {
 }
 
 const (
-	// spansMax limits the memory for a client that never acknowledges some records. The lowest offsets are forgotten. No
-	// group has that many records in flight.
+	// spansMax limits the memory for a client that never acknowledges some records. The lowest offsets are forgotten, and
+	// their records are delivered again.
 	spansMax  = 1 << 17
 	spanBytes = 32
 )
@@ -128,7 +128,7 @@ func (h *Held) Finish(acks []Ack) {
 // Doubt marks the results of Resolve and their records after an unknown outcome, so that the client can repeat them.
 func (h *Held) Doubt(acks []Ack) {
 	for i := range acks {
-		acks[i].Run = Repeated
+		acks[i].Run = acks[i].Repeated()
 		h.Add(acks[i].Range, acks[i].Origin)
 	}
 }

@@ -28,12 +28,16 @@ const (
 
 // Origin identifies the deliveries of one partition in one term of a coordinator.
 type Origin struct {
-	Run   int64 `json:"run"`   // of the coordinator, or Repeated
+	Run   int64 `json:"run"`   // of the deliveries; see also Repeated
 	Stamp int64 `json:"stamp"` // changes when the offsets get another meaning for the group
 }
 
-// Repeated is the Run of records for which an acknowledgement had an unknown outcome. No coordinator has it.
-const Repeated = -1
+// Repeated returns the Run of records for which an acknowledgement had an unknown outcome. It is negative, so no
+// coordinator has it.
+func (o Origin) Repeated() int64 { return ^o.FirstRun() }
+
+// FirstRun returns the Run with which the records were delivered.
+func (o Origin) FirstRun() int64 { return max(o.Run, ^o.Run) }
 
 // Ack acknowledges consecutive records.
 type Ack struct {

@@ -360,7 +360,7 @@ func TestConflictingGroupSettingsAreRefused(t *testing.T) {
 			{"CREATE workers ack=explicit", "…cannot have ack=explicit: …"},
 			{"CREATE a:b ack=explicit ack_wait=1s", "ack_wait needs share=records; …"},
 			{"CREATE a:b share=records ack_wait=1s", "ack_wait needs ack=explicit; …"},
-			{"CREATE a:b share=records ack=explicit ack_wait=1ms", "…ack_wait…"},
+			{"CREATE a:b share=records ack=explicit ack_wait=0", "…ack_wait…"},
 			{"CREATE a:b share=records ack=explicit backoff=1s,x", "…backoff…"},
 			{"CREATE a:b share=records ack=explicit max_deliver=0", "…max_deliver…"},
 			{"CREATE a:b share=records ack=explicit dead_letter=a", "group a:b reads the topic a itself; …"},

@@ -31,7 +31,7 @@ func (s *API) ParseAck(ctx context.Context, c *service.Client, m *jetstream.Mess
 	}
 	if a.Kind, a.Delay, a.Reason, ok = jetstream.ParseAck(m.Payload); !ok {
 		return nil, nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not an acknowledgement", errcode.Clip(m.Payload)),
-			`send +ACK, -NAK {"delay":<ns>}, +WPI or +TERM`)
+			`send +ACK, -NAK, -NAK 30s, +WPI or +TERM`)
 	}
 	// Only the consumers of this API need a request. Their reply subjects lack the group's full name.
 	if payload, ok := jetstream.CutNext(m.Payload); ok && d.Group != a.Of.Group {

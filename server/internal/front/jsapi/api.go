@@ -25,13 +25,14 @@ type API struct {
 	streams          *streams.Role
 	log              *slog.Logger
 	peers            Peers // nil: there is no cluster
+	postponed        postponedAcks
 	requests, errors atomic.Int64
 	pendingMax       atomic.Int64 // bytes; 0: not known
 }
 
 // New returns an API, which needs no closing.
 func New(svc *service.Service, all *streams.Role, peers Peers, log *slog.Logger) *API {
-	return &API{service: svc, streams: all, log: log, peers: peers}
+	return &API{service: svc, streams: all, log: log, peers: peers, postponed: postponedAcks{added: make(chan struct{}, 1)}}
 }
 
 // Tune sets limits.pending, the number of bytes that may be queued for a client.

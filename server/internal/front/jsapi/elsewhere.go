@@ -19,6 +19,8 @@ import (
 type Peers interface {
 	// PassToGroups sends a message to the broker that runs its stream. It returns false if that broker cannot be reached.
 	PassToGroups(broker int32, m *jetstream.Message) bool
+	// FlushToGroups returns when a broker has received the messages that were passed on, or ctx has ended.
+	FlushToGroups(ctx context.Context, broker int32)
 }
 
 // coordinators sends requests of the API to the brokers that run the streams, as the user of one client.

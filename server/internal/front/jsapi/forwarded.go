@@ -132,22 +132,31 @@ func (s *API) ServeAcks(ctx context.Context, broker int32, acks iter.Seq[*jetstr
 			}
 		}
 		c.FlushAcks()
-		s.serveAck(ctx, c, broker, m)
+		if !s.applyAck(ctx, c, broker, m) {
+			s.postponeAck(broker, m)
+		}
 	}
 	if c != nil {
 		c.FlushAcks()
 	}
 }
 
-// serveAck applies one acknowledgement. One that arrives before the groups are loaded has no effect, so its record is
-// delivered again.
-func (s *API) serveAck(ctx context.Context, c *service.Client, broker int32, m *jetstream.Message) {
-	if name, _ := GroupsOf(m.Subject); !s.service.Groups().Known(name).Runs() {
-		return
+// applyAck applies one acknowledgement, which a client of a broker has sent. It returns false if this broker cannot do that
+// now, because the coordinator is changing.
+func (s *API) applyAck(ctx context.Context, c *service.Client, broker int32, m *jetstream.Message) bool {
+	name, _ := GroupsOf(m.Subject)
+	coordPartition := s.service.Groups().Known(name)
+	if !coordPartition.Runs() {
+		return false
 	}
 	a, next, _ := s.ParseAck(ctx, c, m) // an acknowledgement without effect has no answer
-	if a != nil && c.StartAcks(ctx, m.Subject, a) == nil && next != nil {
+	if a == nil {
+		return coordPartition.Runs()
+	}
+	err := c.StartAcks(ctx, m.Subject, a)
+	if err == nil && next != nil {
 		next.From, next.Remote = remoteClient(broker), true
 		s.streams.For(a.Of.Stream).Go(func(ctx context.Context) { s.Handle(ctx, next) })
 	}
+	return err != service.ErrMoved
 }

@@ -171,7 +171,7 @@ func (c *conn) shareFetch(ctx context.Context, r *kmsg.ShareFetchRequest) kmsg.R
 	}
 	results := s.Run(ctx, c.in.ctx, &ask)
 	c.keepSessions()
-	res := &kmsg.ShareFetchResponse{AcquisitionLockTimeoutMillis: int32(s.LockTime().Milliseconds())}
+	res := &kmsg.ShareFetchResponse{AcquisitionLockTimeoutMillis: s.LockMillis()}
 	for _, ids := range byTopic(results) {
 		t := kmsg.ShareFetchResponseTopic{TopicID: topicID(ids[0].TopicID)}
 		for _, at := range ids {
@@ -219,7 +219,7 @@ func (c *conn) shareAcknowledge(ctx context.Context, r *kmsg.ShareAcknowledgeReq
 	}
 	results := s.Run(ctx, c.in.ctx, &ask)
 	c.keepSessions()
-	res := &kmsg.ShareAcknowledgeResponse{AcquisitionLockTimeoutMillis: int32(s.LockTime().Milliseconds())}
+	res := &kmsg.ShareAcknowledgeResponse{AcquisitionLockTimeoutMillis: s.LockMillis()}
 	for _, ids := range byTopic(results) {
 		t := kmsg.ShareAcknowledgeResponseTopic{TopicID: topicID(ids[0].TopicID)}
 		for _, at := range ids {

@@ -101,6 +101,7 @@ func (c *conn) passToGroups(cmd *line.Command, route service.Route, subject []by
 	}
 	if err != nil && c.opt.Library {
 		c.groups.pulls.NoteUnsent(subject)
+		c.postponeAck(cmd, subject)
 		c.groupsAway(subject, reply, err)
 		return true, nil
 	}
@@ -134,10 +135,19 @@ func (c *conn) passToGroups(cmd *line.Command, route service.Route, subject []by
 		return true, nil
 	}
 	c.groups.pulls.NoteUnsent(subject)
-	if len(reply) > 0 && c.opt.NoResponders {
+	if !c.postponeAck(cmd, subject) && len(reply) > 0 && c.opt.NoResponders {
 		c.replyNoResponders(subject, reply)
 	}
 	return true, nil
+}
+
+// postponeAck keeps an acknowledgement for the next coordinator of its group. It returns false for other messages.
+func (c *conn) postponeAck(cmd *line.Command, subject []byte) bool {
+	if !jetstream.IsAck(subject) {
+		return false
+	}
+	c.srv.opt.JetStream.PostponeAck(&jetstream.Message{Subject: subject, Reply: command.ReplyTo(cmd), Payload: cmd.Payload, User: c.client.Owner()})
+	return true
 }
 
 // heldAcks describes the plain acknowledgements that were passed on since the last flush. They are for one group of
@@ -157,12 +167,14 @@ func (h *heldAcks) accepts(cmd *line.Command, subject []byte) bool {
 	return ok && new(jetstream.Delivery).ParseNumbers(numbers)
 }
 
-// holdAck passes on a plain acknowledgement. If the broker cannot be reached, the record is delivered again.
+// holdAck passes on a plain acknowledgement.
 func (c *conn) holdAck(cmd *line.Command, subject []byte) {
 	c.ok()
 	h := c.groups.held
 	h.message = jetstream.Message{Subject: subject, Payload: cmd.Payload, User: c.client.Owner()}
-	c.srv.opt.Peers.HoldForGroups(h.broker, &h.message)
+	if !c.srv.opt.Peers.HoldForGroups(h.broker, &h.message) {
+		c.postponeAck(cmd, subject)
+	}
 	h.message = jetstream.Message{} // it refers to the parser's buffer
 }
 
@@ -175,8 +187,7 @@ func (c *conn) flushAcks() {
 	}
 }
 
-// groupsAway answers a NATS library as a server does whose JetStream has no leader. An acknowledgement gets no answer:
-// its record is delivered again.
+// groupsAway answers a NATS library as a server does whose JetStream has no leader. An acknowledgement gets no answer yet.
 func (c *conn) groupsAway(subject, reply []byte, err *errcode.Error) {
 	switch {
 	case len(reply) == 0 || jetstream.IsAck(subject):
@@ -212,6 +223,9 @@ func (c *conn) acknowledge(cmd *line.Command, route service.Route, subject []byt
 	c.awaitAnswersBeforeNak(cmd)
 	a, next, err := c.srv.opt.JetStream.ParseAck(c.ctx, c.client, &jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload})
 	if a == nil && err == nil { // it is of a real JetStream, behind a client
+		if name, _ := jsapi.GroupsOf(subject); !c.srv.opt.Service.Groups().Known(name).Runs() { // or the groups are not loaded yet
+			c.postponeAck(cmd, subject)
+		}
 		return false, nil
 	}
 	route.Broadcast(c.liveMessage(cmd, subject))
@@ -222,7 +236,8 @@ func (c *conn) acknowledge(cmd *line.Command, route service.Route, subject []byt
 		err = c.client.StartAcks(c.ctx, subject, a)
 	}
 	switch {
-	case err == service.ErrMoved: // the record is delivered again
+	case err == service.ErrMoved:
+		c.postponeAck(cmd, subject)
 	case err != nil || a.Accepted != nil:
 		return true, err
 	case next != nil:

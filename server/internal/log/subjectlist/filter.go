@@ -1,19 +1,22 @@
 package subjectlist
 
 import (
+	"iter"
 	"slices"
+	"sort"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
-// Filter selects subjects. nil selects all of them.
+// Filter selects subjects. nil selects all of them. Its patterns are sorted by their prefixes.
 type Filter []pattern
 
 type pattern struct {
 	text   string
 	prefix string // text up to the first wildcard
 	wild   bool   // text has a wildcard
+	back   int    // distance to the nearest earlier pattern whose prefix begins this prefix; 0: there is none
 
 	// Only for NewPage.
 	from string
@@ -41,7 +44,31 @@ func NewFilter(patterns []string) Filter {
 		}
 		f = append(f, p)
 	}
+	slices.SortFunc(f, func(a, b pattern) int { return strings.Compare(a.prefix, b.prefix) })
+	for i := range f {
+		for at := range f.chain(i - 1) {
+			if strings.HasPrefix(f[i].prefix, f[at].prefix) {
+				f[i].back = i - at
+				break
+			}
+		}
+	}
 	return f
+}
+
+// chain yields an index, unless it is negative, and then those of the earlier patterns whose prefixes begin its prefix.
+func (f Filter) chain(at int) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for at >= 0 && yield(at) && f[at].back > 0 {
+			at -= f[at].back
+		}
+	}
+}
+
+// lastUpTo returns the index of the last pattern whose prefix does not sort after a subject, or -1. Its chain includes all
+// patterns whose prefixes begin the subject.
+func lastUpTo[S string | []byte](f Filter, subject S) int {
+	return sort.Search(len(f), func(i int) bool { return f[i].prefix > string(subject) }) - 1
 }
 
 // NewPage returns a filter for the subjects with a prefix that are not less than from. A search may end after the first
@@ -68,7 +95,7 @@ func Matches[S string | []byte](f Filter, subject S) bool {
 	if f == nil || len(subject) == 0 {
 		return true
 	}
-	for i := range f {
+	for i := range f.chain(lastUpTo(f, subject)) {
 		p := &f[i]
 		n := len(p.prefix)
 		if len(subject) < n || string(subject[:n]) != p.prefix || string(subject) < p.from {
@@ -86,13 +113,15 @@ func (f Filter) mayMatch(first, end string) bool {
 	if f == nil || first == Damaged {
 		return true
 	}
-	for i := range f {
+	beginsBeforeEnd := func(p *pattern) bool { return end == "" || max(p.prefix, p.from) < end }
+	last := lastUpTo(f, first)
+	for i := range f.chain(last) {
 		p := &f[i]
-		if (end == "" || max(p.prefix, p.from) < end) && (first <= p.prefix || p.wild && strings.HasPrefix(first, p.prefix)) {
+		if beginsBeforeEnd(p) && (first == p.prefix || p.wild && strings.HasPrefix(first, p.prefix)) {
 			return true
 		}
 	}
-	return false
+	return last+1 < len(f) && beginsBeforeEnd(&f[last+1])
 }
 
 // Name returns the text of one pattern.

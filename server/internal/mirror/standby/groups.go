@@ -167,8 +167,10 @@ func (s *standby) convertPositions(g *followedGroup, source, local []backup.Posi
 		p.Place = l.Place()
 		p.Done = slices.Clone(p.Done)
 		p.Tried = slices.Clone(p.Tried)
+		p.Runs = slices.Clone(p.Runs)
 		p.Cut(l.End)
-		g.isIncomplete = g.isIncomplete || p.Next != before.Next || !slices.Equal(p.Done, before.Done) || len(p.Tried) != len(before.Tried)
+		isCut := p.Next != before.Next || !slices.Equal(p.Done, before.Done) || len(p.Tried) != len(before.Tried) || !slices.Equal(p.Runs, before.Runs)
+		g.isIncomplete = g.isIncomplete || isCut
 		p.Copies = nil
 		for _, redriven := range before.Copies {
 			letters, isDue := s.copyAt(redriven.Place, topics)

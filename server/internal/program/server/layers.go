@@ -68,6 +68,7 @@ func newLayers(cfg config.Config, o service.Options, front text.Options, self na
 	var ctx context.Context
 	ctx, l.stop = context.WithCancel(context.Background())
 	l.tasks.Go(func() { l.service.Run(ctx) })
+	l.tasks.Go(func() { l.jetStream.RetryAcks(ctx) })
 	l.tasks.Go(func() { l.registry.Shed(ctx, l.budget) })
 	return l
 }

@@ -170,6 +170,8 @@ func (s *Server) Close(ctx context.Context) error {
 	s.handOver(ctx)
 	s.bridges.close() // they are clients
 	err := s.drain(ctx)
+	s.groups.Suspend() // while the other brokers can be reached
+	s.jetStream.FlushAcks(ctx)
 	s.endHTTP()
 	return errors.Join(err, s.closeParts())
 }
@@ -179,7 +181,7 @@ func (s *Server) Close(ctx context.Context) error {
 func (s *Server) handOver(ctx context.Context) {
 	s.service.Sources().Pause(ctx)
 	if s.node != nil && !s.node.IsGivenUp() {
-		s.groups.SaveDeliveries()
+		s.groups.SaveDeliveries() // the other brokers may be stopping, too
 		s.node.HandOver(ctx)
 	}
 }

@@ -173,6 +173,7 @@ func (s *Server) startLayers(identity text.Identity, start time.Time) error {
 // serveClients accepts clients and other brokers, and then announces this one to its cluster.
 func (s *Server) serveClients() {
 	if s.node != nil {
+		s.node.Replicas().BeforeHandover(s.groups.PrepareHandover)
 		s.node.Start(s.broker, clusterClients{s.clients, s.jetStream}, s.router)
 		s.stopLater(s.node.Close)
 	}

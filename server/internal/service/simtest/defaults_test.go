@@ -136,8 +136,9 @@ func TestTopicDefaultsApplyOverHTTP(t *testing.T) {
 		wantSettings(t, b, "api", "retention.time=1h cleanup=compact,delete")
 		body(client.PostForm(root+"/new-topic", url.Values{"name": {"form"}, "set.retention.time": {"7d"}, "set.cleanup": {""}}))
 		wantSettings(t, b, "form", "retention.time=7d cleanup=compact,delete")
+		scenario.ExpectOK(t, b.Line(), "TOPIC CREATE plain cleanup=delete")
 		for cleanup, warns := range map[string]bool{"compact,delete": true, "": true, "delete": false} {
-			page := body(client.Get(root + "/topics/api/alter?was.cleanup=compact&set.cleanup=" + cleanup))
+			page := body(client.Get(root + "/topics/plain/alter?was.cleanup=delete&set.cleanup=" + cleanup))
 			if strings.Contains(page, "Compaction deletes") != warns {
 				t.Errorf("cleanup=%s: the console's warning is shown: %v", cleanup, !warns)
 			}

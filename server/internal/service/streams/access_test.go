@@ -117,16 +117,16 @@ func TestReviewStopsDeliveriesThatHaveLostAPermission(t *testing.T) {
 		pusher.tickPushLocked(pusher.now)
 		f.allow("all, deny " + rule)
 		puller.reviewLocked()
-		expect(t, "waiting request without "+rule, puller.pullLocked(1), continues)
+		expect(t, "waiting request without "+rule, puller.pullLocked(1, false), continues)
 		puller.request(alice, PullRequest{Reply: "a", Batch: 5})
-		expect(t, "new request without "+rule, puller.pullLocked(1), continues)
+		expect(t, "new request without "+rule, puller.pullLocked(1, false), continues)
 		pusher.configure(storedConsumer{Config: pusher.cfg, Owner: "alice"})
 		pusher.tickPushLocked(pusher.now)
-		expect(t, "push without "+rule, pusher.pushLocked(1), continues)
+		expect(t, "push without "+rule, pusher.pushLocked(1, false), continues)
 		f.allow("all")
 		pusher.reviewLocked()
 		pusher.tickPushLocked(pusher.now)
-		expect(t, "push with "+rule+" again", pusher.pushLocked(1), true)
+		expect(t, "push with "+rule+" again", pusher.pushLocked(1, false), true)
 	}
 }
 
@@ -138,7 +138,7 @@ func TestRepeatedReviewsKeepAPushConsumerPausedAndReportItOnce(t *testing.T) {
 	for range 3 {
 		c.reviewLocked()
 		c.tickPushLocked(c.now)
-		expect(t, "pushes", c.pushLocked(1), false)
+		expect(t, "pushes", c.pushLocked(1, false), false)
 	}
 	expect(t, "messages", in.drain(), "[a:100]")
 }

@@ -129,7 +129,7 @@ func (s *Service) Changed(before, after *coordinator.StreamConsumer) {
 	if before != nil {
 		was, now := storedOf(before).Config, storedOf(after).Config
 		if until := now.PauseUntil; !until.Equal(was.PauseUntil) {
-			s.adviseConsumer(id, "PAUSE", "consumer_pause", func(a advisory) any { return pauseAdvisory{a, until.After(a.Time), until} })
+			s.advisePause(id, until)
 			return
 		}
 		if sameConsumer(was, now) && reflect.DeepEqual(before.Settings, after.Settings) {
@@ -137,6 +137,18 @@ func (s *Service) Changed(before, after *coordinator.StreamConsumer) {
 		}
 	}
 	s.adviseConsumer(id, "CREATED", "consumer_action", func(a advisory) any { return actionAdvisory{a, "create"} })
+	if until := storedOf(after).Config.PauseUntil; before == nil && time.Now().Before(until) {
+		s.advisePause(id, until)
+	}
+}
+
+// Resumed implements coordinator.Streams.
+func (s *Service) Resumed(topic, consumer string, until time.Time) {
+	s.advisePause(consumerID{topic, consumer}, until)
+}
+
+func (s *Service) advisePause(id consumerID, until time.Time) {
+	s.adviseConsumer(id, "PAUSE", "consumer_pause", func(a advisory) any { return pauseAdvisory{a, until.After(a.Time), until} })
 }
 
 // adviseElection reports that this broker has become the coordinator of its consumers.

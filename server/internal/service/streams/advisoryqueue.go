@@ -17,9 +17,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
-// advisoriesMax limits the advisories that wait in a backlog. One consumer can give up so many records at once. Further
-// advisories are dropped with a warning.
-const advisoriesMax = maxAckLimit
+// advisoriesMax limits the advisories that wait in a backlog, as when a consumer gives up all its pending records at once.
+// Further advisories are dropped with a warning.
+const advisoriesMax = 100_000
 
 // advisories sends the advisories of a broker in their order. It is safe for concurrent use.
 type advisories struct {

@@ -76,6 +76,9 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 		defer s.making.Unlock()
 	}
 	old, err := s.groups.Consumer(ctx, id.topic, id.name)
+	if err == nil {
+		err = old.CheckIntact()
+	}
 	if err != nil && err.Code != errcode.UnknownGroup {
 		return info, faultOf(err)
 	}
@@ -105,7 +108,7 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 	}
 	if !exists {
 		fault = s.makeConsumer(ctx, client, t, c)
-	} else if !isSame || s.takesOver(client, id, &before) {
+	} else if !isSame || s.takesOver(client, id, &before) || s.wasCut(&old, &c) {
 		fault = s.changeConsumer(ctx, client, id, c)
 	}
 	if fault != nil {
@@ -119,6 +122,13 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 		return info, newFault(fault.Code, fault.ErrCode, "the consumer is stored, but its state is unknown: "+fault.Description)
 	}
 	return info, fault
+}
+
+// wasCut reports whether a release before 0.8.0 has given the group smaller values than its configuration has, and the
+// cluster can store the exact values now.
+func (s *Service) wasCut(g *coordinator.StreamConsumer, c *ConsumerConfig) bool {
+	exact := c.settings()
+	return exact.Level11Setting() != "" && g.Settings.Level11Setting() == "" && s.broker.Levels().Check(broker.Level11, "") == nil
 }
 
 // otherStart refuses a deliver policy that contradicts the start of a group that this API has not created.
@@ -228,21 +238,9 @@ func (s *Service) startOf(ctx context.Context, t *broker.Topic, c *ConsumerConfi
 		case at.Kind == address.Offset:
 			at.N = min(max(at.N, int64(groupreader.First(p))), int64(p.ReadBound()))
 		case at.Kind == address.LastN && len(c.filters()) > 0:
-			at = address.Position{Kind: address.Latest}
-			for _, f := range c.filters() {
-				off, ok, err := s.index.Of(p).Last(ctx, f)
-				if err != nil {
-					return nil, faultOf(cursor.ReadFailed(p, err))
-				}
-				if ok && (at.Kind == address.Latest || int64(off) > at.N) {
-					at = address.Position{Kind: address.Offset, N: int64(off)}
-				}
-			}
-		case p.IsTiered() && (c.DeliverPolicy == deliverTime || c.DeliverPolicy == deliverLast):
-			// Downloads must precede the creation, because other clients could use the consumer without its position.
-			off, err := cursor.Seek(ctx, p, at, address.Earliest, 0)
+			off, err := s.index.Of(p).NewReader(c.filters()).Newest(ctx, 1)
 			if err != nil {
-				return nil, faultOf(err)
+				return nil, faultOf(cursor.ReadFailed(p, err))
 			}
 			at = address.Position{Kind: address.Offset, N: int64(off)}
 		}

@@ -95,13 +95,13 @@ func TestOnlyAnInheritedVolatileConsumerIsForgotten(t *testing.T) {
 func TestConsumerSettingsKeepTheRulesForRedelivery(t *testing.T) {
 	for fields, want := range map[string]string{
 		`"ack_policy":"explicit","durable_name":"c"`:                                                       "true 1000 0 30s [] 0s",
-		`"ack_policy":"all","max_ack_pending":7,"max_deliver":3,"ack_wait":1`:                              "true 7 3 10ms [] 5s",
-		`"ack_policy":"all","max_ack_pending":-1,"backoff":[1000000000,2000000000],"inactive_threshold":1`: "true 100000 0 1s [1s 2s] 1s",
+		`"ack_policy":"all","max_ack_pending":7,"max_deliver":3,"ack_wait":1`:                              "true 7 3 1ns [] 5s",
+		`"ack_policy":"all","max_ack_pending":-1,"backoff":[1000000000,2000000000],"inactive_threshold":1`: "true -1 0 1s [1s 2s] 1ns",
 	} {
 		c := consumerOf(t, fields)
 		set := c.settings()
 		r := set.Records
-		expect(t, fields, fmt.Sprint(r.Explicit, r.InFlightMax, r.DeliverMax, r.AckWait, r.Backoff, set.Inactive), want)
+		expect(t, fields, fmt.Sprint(r.Explicit, r.MaxAckPending(), r.DeliverMax, r.AckWait, r.Backoff, set.Inactive), want)
 	}
 }
 

@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/patterntree"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
@@ -87,10 +89,15 @@ const (
 
 	maxWaitingDefault = 512
 	maxAckDefault     = 1000
-	maxAckLimit       = 100_000
 	ackWaitDefault    = 30 * time.Second
 	// inactiveDefault is how long a consumer without a durable name exists without clients.
 	inactiveDefault = 5 * time.Second
+)
+
+// JetStream's limits for the texts of a consumer, in bytes.
+const (
+	consumerDescriptionMax = 4 << 10
+	consumerMetadataMax    = 128 << 10
 )
 
 // consumerReplicasMax is the most replicas that the log of the groups has. All consumers have its replicas.
@@ -148,12 +155,14 @@ func (c *ConsumerConfig) check() *Fault {
 		return Refused("a sample_freq above 0% is", "read trunkline group lag, or /metrics")
 	case c.Replicas < 0:
 		return badConsumer(10133, "replicas count cannot be negative")
+	case slices.ContainsFunc(c.Backoff, func(ns int64) bool { return ns < 0 }):
+		return badConsumer(10184, "consumer backoff needs to be positive")
 	case c.AckWait < 0:
 		return badConsumer(10183, "consumer ack wait needs to be positive")
 	case len(c.Backoff) > 0 && c.MaxDeliver != -1 && len(c.Backoff) > c.MaxDeliver:
 		return badConsumer(10116, "max deliver is required to be > length of backoff values")
 	}
-	if fault := cmp.Or(c.checkFilters(), c.checkPriority()); fault != nil {
+	if fault := cmp.Or(c.checkSizes(), c.checkFilters(), c.checkPriority()); fault != nil {
 		return fault
 	}
 	if c.DeliverSubject != "" {
@@ -172,15 +181,37 @@ func (c *ConsumerConfig) checkFilters() *Fault {
 	if c.Filter != "" && len(c.Filters) > 0 {
 		return badConsumer(10136, "consumer cannot have both FilterSubject and FilterSubjects specified")
 	}
+	var all patterntree.Tree[int]
 	for i, f := range c.filters() {
 		switch {
 		case f == "":
 			return badConsumer(10139, "consumer filter in FilterSubjects cannot be empty")
 		case !address.ValidSubject(f) || strings.Contains(f, ","):
-			return newFault(500, codeInvalidConfig, fmt.Sprintf("the filter %q is not a valid subject", f))
-		case slices.ContainsFunc(c.Filters[:min(i, len(c.Filters))], func(other string) bool { return address.Overlap(f, other) }):
+			return newFault(500, codeInvalidConfig, fmt.Sprintf("the filter %q is not a valid subject", errcode.Clip(f)))
+		}
+		all.Add(f, i)
+	}
+	covering := make(map[int]bool)
+	for _, f := range c.Filters {
+		clear(covering)
+		all.CollectCovering(f, covering)
+		if len(covering) > 1 { // each filter covers itself
 			return badConsumer(10138, "consumer subject filters cannot overlap")
 		}
+	}
+	return nil
+}
+
+func (c *ConsumerConfig) checkSizes() *Fault {
+	metadataBytes := 0
+	for key, value := range c.Metadata {
+		metadataBytes += len(key) + len(value)
+	}
+	switch {
+	case len(c.Description) > consumerDescriptionMax:
+		return badConsumer(10107, fmt.Sprintf("consumer description is too long, maximum allowed is %d", consumerDescriptionMax))
+	case metadataBytes > consumerMetadataMax:
+		return badConsumer(10135, fmt.Sprintf("consumer metadata exceeds maximum size of %dKB", consumerMetadataMax>>10))
 	}
 	return nil
 }
@@ -231,6 +262,8 @@ func (c *ConsumerConfig) checkStream(t *broker.Topic, others otherConsumers) *Fa
 		return badConsumer(10126, "consumer config replica count exceeds parent stream")
 	case c.Replicas > consumerReplicasMax:
 		return Refused("more than 3 replicas of a consumer are", "leave num_replicas out")
+	case c.DeliverSubject != "" && address.RecordsSome(stream.Subjects, c.DeliverSubject):
+		return badConsumer(10081, "consumer deliver subject forms a cycle")
 	}
 	if t.Meta.Partitions > 1 {
 		switch {
@@ -271,31 +304,25 @@ func (c *ConsumerConfig) settings() group.Settings {
 		set.Start = group.Latest
 	}
 	set.Inactive = time.Duration(c.Inactive)
-	if c.Inactive > 0 {
-		set.Inactive = max(set.Inactive, time.Second)
-	}
 	if filters := c.filters(); !slices.Equal(filters, []string{">"}) {
 		set.Records.Filter = strings.Join(filters, ",")
 	}
 	r := &set.Records
 	r.InFlightMax = maxAckDefault
-	if r.Explicit = c.AckPolicy != ackNone; !r.Explicit {
+	r.Explicit = c.AckPolicy != ackNone
+	if !r.Explicit {
 		return set
 	}
-	if r.InFlightMax = c.MaxAckPending; c.MaxAckPending <= 0 || c.MaxAckPending > maxAckLimit {
-		r.InFlightMax = maxAckLimit
+	r.InFlightMax = c.MaxAckPending
+	if c.MaxAckPending < 0 {
+		r.InFlightMax = group.Unlimited
 	}
 	r.DeliverMax = max(c.MaxDeliver, 0)
-	r.AckWait = boundWait(c.AckWait)
+	r.AckWait = cmp.Or(time.Duration(c.AckWait), ackWaitDefault) // it is 0 only if Backoff replaces it
 	for _, pause := range c.Backoff {
-		r.Backoff = append(r.Backoff, boundWait(pause))
+		r.Backoff = append(r.Backoff, time.Duration(pause))
 	}
 	return set
-}
-
-// boundWait keeps a time within the limits that groups have.
-func boundWait(ns int64) time.Duration {
-	return min(max(time.Duration(ns).Round(time.Millisecond), 10*time.Millisecond), 24*time.Hour)
 }
 
 // start returns where the consumer begins.
@@ -347,7 +374,7 @@ func storedOf(g *coordinator.StreamConsumer) storedConsumer {
 	r := &g.Settings.Records
 	s.Config = ConsumerConfig{Durable: g.Name, Name: g.Name, Inactive: int64(g.Settings.Inactive), Filters: r.Patterns()}
 	if r.Explicit {
-		s.Config.AckPolicy, s.Config.AckWait, s.Config.MaxDeliver, s.Config.MaxAckPending = ackExplicit, int64(r.AckWait), r.DeliverMax, r.InFlightMax
+		s.Config.AckPolicy, s.Config.AckWait, s.Config.MaxDeliver, s.Config.MaxAckPending = ackExplicit, int64(r.AckWait), r.DeliverMax, r.MaxAckPending()
 	}
 	for _, pause := range r.Backoff {
 		s.Config.Backoff = append(s.Config.Backoff, int64(pause))

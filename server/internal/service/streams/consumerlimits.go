@@ -41,7 +41,7 @@ func keepsLimits(g *coordinator.StreamConsumer, stored *storedConsumer) bool {
 // keepLimits replaces defaults with the limits of the group, on which its other workers rely. asked is c before setDefaults.
 func (c *ConsumerConfig) keepLimits(asked *ConsumerConfig, r *group.RecordSettings) {
 	c.MaxDeliver = cmp.Or(asked.MaxDeliver, r.DeliverMax, c.MaxDeliver)
-	c.MaxAckPending = cmp.Or(asked.MaxAckPending, r.InFlightMax)
+	c.MaxAckPending = cmp.Or(asked.MaxAckPending, r.MaxAckPending())
 	if len(asked.Backoff) == 0 {
 		c.AckWait = cmp.Or(asked.AckWait, int64(r.AckWait))
 	}

@@ -84,6 +84,7 @@ func (s *Service) join(ctx context.Context, id consumerID, topicID string, store
 		return nil, faultOf(err)
 	}
 	c.member, c.push.owner = member, stored.Owner
+	c.newest = member.Newest()
 	s.mu.Lock()
 	s.couriers[id] = c
 	s.mu.Unlock()
@@ -238,13 +239,16 @@ func (c *courier) Send(d *coordinator.Delivery) coordinator.SendResult {
 	size := len(c.message.Header) + len(c.message.Payload) + len(c.message.Name) + len(c.message.Reply)
 	sent := false
 	if c.cfg.DeliverSubject != "" {
-		sent = c.pushLocked(size)
+		sent = c.pushLocked(size, d.IsProbe)
 	} else {
-		sent = c.pullLocked(size)
+		sent = c.pullLocked(size, d.IsProbe)
 	}
 	c.message.Payload = nil // it would keep a whole batch in memory
 	if !sent {
 		return c.declineLocked()
+	}
+	if d.IsProbe {
+		return coordinator.Sent
 	}
 	c.newest = coordinator.StreamPosition{Consumer: jetstream.ConsumerSequence(d.Generation, d.Number), Stream: jetstream.Sequence(d.Log.Name.ID, d.Offset)}
 	if !d.Explicit {
@@ -270,6 +274,22 @@ func (c *courier) encodeLocked(d *coordinator.Delivery) {
 func (c *courier) sendLocked(to string) int {
 	c.slow, c.message.Subject = nil, append(c.message.Subject[:0], to...)
 	return c.service.router.Publish(&c.cache, &c.message)
+}
+
+// probed counts the messages that a client has been chosen for in probes, see coordinator.Delivery.
+type probed struct{ messages, bytes int }
+
+func (p *probed) add(size int) {
+	p.messages++
+	p.bytes += size
+}
+
+// reachesLocked sends the message to a subject, unless it is a probe, and reports whether the subject has receivers.
+func (c *courier) reachesLocked(to string, isProbe bool) bool {
+	if isProbe {
+		return c.service.router.HasReceiver([]byte(to))
+	}
+	return c.sendLocked(to) > 0
 }
 
 // FlushLater implements live.Publisher.
@@ -313,7 +333,9 @@ func (c *courier) Begin() {
 	c.now = time.Now()
 	for _, p := range c.pulls {
 		p.seen, p.served = true, false
+		p.probed = probed{}
 	}
+	c.push.probed = probed{}
 }
 
 // Idle implements coordinator.Waiter.

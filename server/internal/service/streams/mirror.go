@@ -126,7 +126,7 @@ func MirrorConsumer(stream string, c ConsumerConfig, created time.Time, ends Sou
 	c.setDefaults()
 	maps.DeleteFunc(c.Metadata, isServerMetadata)
 	set := c.settings()
-	if fault := cmp.Or(checkName(stream, c.Name), c.check(), faultOf(set.Check())); fault != nil {
+	if fault := cmp.Or(checkName(stream, c.Name), c.check(), faultOf(set.CheckStorable())); fault != nil {
 		return backup.Group{}, fault
 	}
 	consumer := storedConsumer{Created: created.UTC(), Config: c}

@@ -178,14 +178,11 @@ func (c *courier) renewPinLocked(q *PullPriority, now time.Time) bool {
 // declineLocked returns the result for a message that no request has taken. Nothing reports a growing backlog to a member
 // that is full, so the timer makes the group offer the message again.
 func (c *courier) declineLocked() coordinator.SendResult {
-	if c.cfg.PriorityPolicy != policyOverflow || !slices.ContainsFunc(c.pulls, c.isPassedOverLocked) {
-		return coordinator.Full
-	}
-	if !c.selection.isDeclined {
+	if c.cfg.PriorityPolicy == policyOverflow && !c.selection.isDeclined && slices.ContainsFunc(c.pulls, c.isPassedOverLocked) {
 		c.selection.isDeclined = true
 		c.wakeLocked(c.now)
 	}
-	return coordinator.Declined
+	return coordinator.Full
 }
 
 // tickSelectionLocked ends a pin whose time is over, and has a declined message offered again.

@@ -46,7 +46,7 @@ func TestPolicySelectsAmongRequests(t *testing.T) {
 			if row.policy != policyOverflow {
 				c.prepareSelectionLocked(nil)
 			}
-			c.pullLocked(10)
+			c.pullLocked(10, false)
 		}
 		expect(t, name, in.drain(), row.want)
 	}

@@ -28,6 +28,7 @@ type pull struct {
 	// keepUntil is the time until which the request stays although its reply subject has no subscription.
 	keepUntil time.Time
 	skipped   bool // it has missed a message for that reason
+	probed    probed
 	PullPriority
 }
 
@@ -201,11 +202,11 @@ func (c *courier) endAbandonedLocked(now time.Time) {
 }
 
 // pullLocked sends a message to the request whose turn it is. It returns false if there is none.
-func (c *courier) pullLocked(size int) bool {
+func (c *courier) pullLocked(size int, isProbe bool) bool {
 	for looked := 0; looked < len(c.pulls); {
 		p := c.pulls[0]
 		switch {
-		case c.paused[p.from]:
+		case c.paused[p.from], isProbe && p.isUsedUpByProbes(size):
 			c.pulls = append(c.pulls[1:], p)
 			looked++
 			continue
@@ -226,7 +227,7 @@ func (c *courier) pullLocked(size int) bool {
 		case p.bytes > 0 && size > p.bytes:
 			c.endLocked(0, p.rest("409 Message Size Exceeds MaxBytes"))
 			continue
-		case c.sendLocked(p.reply) == 0:
+		case !c.reachesLocked(p.reply, isProbe):
 			if !c.now.Before(p.keepUntil) { // the client has gone
 				c.endLocked(0, nil)
 				continue
@@ -234,6 +235,10 @@ func (c *courier) pullLocked(size int) bool {
 			c.pulls, p.skipped = append(c.pulls[1:], p), true
 			looked++
 			continue
+		}
+		if isProbe {
+			p.probed.add(size)
+			return true
 		}
 		c.pauseLocked(p.from)
 		c.pinLocked(p)
@@ -256,6 +261,11 @@ func (c *courier) pullLocked(size int) bool {
 		return true
 	}
 	return false
+}
+
+// isUsedUpByProbes reports whether earlier probes leave no room in the request for a message of this size.
+func (p *pull) isUsedUpByProbes(size int) bool {
+	return p.probed.messages > 0 && (p.probed.messages >= p.left || p.bytes > 0 && p.probed.bytes+size > p.bytes)
 }
 
 // endsWhenIdle reports whether the request ends as soon as there is no message for it.

@@ -27,7 +27,7 @@ func TestPullServesRequestsInTurnWithinTheirLimits(t *testing.T) {
 		c, in := bareCourier(&Service{router: live.NewRouter()})
 		c.pulls = row.pulls
 		for i := range 3 {
-			expect(t, fmt.Sprint(name, ": sends message ", i), c.pullLocked(10), i < strings.Count(row.want, ":m"))
+			expect(t, fmt.Sprint(name, ": sends message ", i), c.pullLocked(10, false), i < strings.Count(row.want, ":m"))
 		}
 		expect(t, name, in.drain(), row.want)
 		expect(t, name+": waiting", len(c.pulls), row.waiting)

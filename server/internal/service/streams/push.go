@@ -23,6 +23,7 @@ type push struct {
 	pending int // bytes in unread before the request that is not answered
 	number  int // of the newest flow control request; see flowSubject
 	asked   bool
+	probed  probed
 }
 
 // flowWindow is how many bytes a consumer with flow control sends before the client must have read half of them.
@@ -56,14 +57,18 @@ func (s *Service) FlowControl(client *service.Client, stream, name string, numbe
 
 // pushLocked sends the message to the deliver subject. It returns false if there is no subscription, or if the client
 // must first read earlier messages.
-func (c *courier) pushLocked(size int) bool {
+func (c *courier) pushLocked(size int, isProbe bool) bool {
 	p := &c.push
-	if !p.bound || c.paused[nil] || c.cfg.FlowControl && p.unread >= flowWindow {
+	if !p.bound || c.paused[nil] || c.cfg.FlowControl && p.unread >= flowWindow || isProbe && p.probed.bytes >= flowWindow {
 		return false
 	}
-	if !c.isBoundLocked() || c.sendLocked(c.cfg.DeliverSubject) == 0 {
+	if !c.isBoundLocked() || !c.reachesLocked(c.cfg.DeliverSubject, isProbe) {
 		p.bound = false // tick notices the next subscription
 		return false
+	}
+	if isProbe {
+		p.probed.add(size)
+		return true
 	}
 	c.pauseLocked(nil)
 	p.beatAt = c.now.Add(time.Duration(c.cfg.Heartbeat))

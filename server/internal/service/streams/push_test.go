@@ -11,7 +11,7 @@ func TestPushSendsOnlyToItsOwnSubscribers(t *testing.T) {
 	} {
 		c, _ := f.courier(fields)
 		c.push.bound = true
-		expect(t, fields, c.pushLocked(1), want)
+		expect(t, fields, c.pushLocked(1, false), want)
 	}
 }
 
@@ -29,11 +29,11 @@ func TestFlowControlReopensTheWindowOnlyForTheRightResponse(t *testing.T) {
 		f.s.couriers[c.id] = c
 		f.s.mu.Unlock()
 		c.tickPushLocked(c.now)
-		c.pushLocked(flowWindow / 2)
+		c.pushLocked(flowWindow/2, false)
 		expect(t, "half a window", in.drain(), "[a:m a:100]")
-		expect(t, "second half", c.pushLocked(flowWindow/2), true)
+		expect(t, "second half", c.pushLocked(flowWindow/2, false), true)
 		f.s.FlowControl(f.allow(row.rules), "S", "c", row.number)
-		expect(t, name, c.pushLocked(1), row.want)
+		expect(t, name, c.pushLocked(1, false), row.want)
 		c.finish("")
 	}
 }

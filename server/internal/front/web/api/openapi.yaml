@@ -938,6 +938,7 @@ components:
         skipped: {type: integer, format: int64}
         broker: {type: integer, nullable: true}
         home: {type: string}
+        damage: {type: string}
         settings: {type: object, additionalProperties: {type: string}}
         settled: {type: boolean}
         kafka:

@@ -3,6 +3,7 @@ package patterntree
 
 import (
 	"maps"
+	"slices"
 	"strings"
 )
 
@@ -74,6 +75,26 @@ func (t *Tree[T]) Collect(pattern string, found map[T]bool) {
 		visit(child)
 		if pattern == ">" {
 			child.Collect(pattern, found)
+		}
+	}
+}
+
+// CollectCovering adds the values to found that have a pattern which matches every subject of the given pattern.
+func (t *Tree[T]) CollectCovering(pattern string, found map[T]bool) {
+	if tail := t.children[">"]; tail != nil {
+		maps.Copy(found, tail.values)
+	}
+	token, rest, more := strings.Cut(pattern, ".")
+	if token == ">" {
+		return
+	}
+	for _, name := range slices.Compact([]string{"*", token}) {
+		switch child := t.children[name]; {
+		case child == nil:
+		case more:
+			child.CollectCovering(rest, found)
+		default:
+			maps.Copy(found, child.values)
 		}
 	}
 }
