@@ -5,7 +5,7 @@
 
 # The folder of a test decides its tier. The first tier has all folders that these five lists do not name.
 SIM      := $(patsubst %,server/internal/%/simtest,broker coordinator log/tier replication service service/sourcing) \
-	$(addprefix server/test/,cluster kafkawire permissions transcript harness/sim) \
+	$(addprefix server/test/,cluster kafkawire permissions settings transcript harness/sim) \
 	plugins clients/go internal/schema protocol/kafkalog $(addprefix server/internal/,lint quorum)
 SYSTEM   := server/test/system server/test/bench plugins/storage/crashtest $(addprefix plugins/metadata/,zookeeper etcd metadatatest)
 COMBINED := server/test/combined

@@ -237,7 +237,7 @@ var layers = map[string][]string{
 	"server/test/harness/sim":          {"server/test/harness", "server/internal", "plugins", "protocol"},
 	"server/test/harness/sim/memnet":   {},
 	"server/test/harness/sim/memstore": {"plugins/metadata"},
-	"server/test/harness/scenario":     {"server/test/harness", "clients/go", "protocol"},
+	"server/test/harness/scenario":     {"server/test/harness", "clients", "protocol"},
 	"server/test/harness/manual":       {},
 	"server/test/combined/model":       {},
 	"server/test/harness/natsd":        {"server/test/harness"},

@@ -1,16 +1,13 @@
 package simtest
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/backupcmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/topiccopy"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
@@ -200,22 +197,7 @@ func (c coldCluster) wantCopies(end int, want string) {
 }
 
 func runBackupCommand(t *testing.T, b *testcluster.Broker, args ...string) error {
-	client, err := trunkline.Dial(t.Context(), b.Address, trunkline.WithDialer(b.DialContext))
-	scenario.Must(t, err)
-	defer func() { _ = client.Close() }()
-	shell := backupcmd.Shell{
-		JSON: new(true), Args: cobra.RangeArgs, Usage: fmt.Errorf, PrintJSON: func(any) error { return nil },
-		Dial: func(ctx context.Context) (*trunkline.Client, error) {
-			return trunkline.Dial(ctx, b.Address, trunkline.WithDialer(b.DialContext))
-		},
-		Connected: func(run func(context.Context, *trunkline.Client, []string) error) func(*cobra.Command, []string) error {
-			return func(cmd *cobra.Command, args []string) error { return run(cmd.Context(), client, args) }
-		},
-	}
-	program := &cobra.Command{SilenceErrors: true, SilenceUsage: true}
-	program.AddCommand(shell.Commands()...)
-	program.SetArgs(args)
-	return program.ExecuteContext(t.Context())
+	return scenario.RunBackupCommand(t, b, b.Address, args...)
 }
 
 func TestColdBackupNamesAMissingObject(t *testing.T) {
