@@ -5,43 +5,45 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
+	"math"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	natsd "github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// The test makes the same random nats.go calls on a key-value store and an object store of both servers. It uses a
-// fifth of the seeds of TestJetStreamBehavesAlike.
+// The test makes the same random nats.go calls on a key-value store and an object store of both servers.
 func TestBucketsBehaveAlike(t *testing.T) {
-	t.Parallel()
-	theirs, ours := startNATSWith(t, &natsd.Options{JetStream: true, StoreDir: t.TempDir()}), harness.Start(t, "--nats").Client
-	for seed := *firstSeed; seed < *firstSeed+(*seeds+4)/5; seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			r := &run{t: t, Rand: rand.New(rand.NewPCG(seed, 1)), stream: fmt.Sprint("b", seed)}
-			r.sides = [2]*side{newSide(t, theirs, r.stream), newSide(t, ours, r.stream)}
-			r.createBuckets()
-			for range steps {
-				if r.IntN(3) > 0 {
-					r.keyStep()
-				} else {
-					r.objectStep()
-				}
-				for _, kind := range []string{"KV_", "OBJ_"} {
-					r.api("STREAM.INFO."+kind+r.stream, nil, "state.messages", "state.first_seq", "state.last_seq", "state.num_subjects", "state.num_deleted")
-				}
+	forSeeds(t, 8, func(r *run) {
+		config := r.createBuckets()
+		for range steps {
+			switch n := r.IntN(100); {
+			case n < 3 && r.uses.restarts:
+				r.unfollow()
+				r.restart()
+				r.openBuckets()
+			case n >= 3 && n < 8:
+				r.updateKeys(&config)
+			case n >= 8 && n < 11 && config.LimitMarkerTTL > 0:
+				r.expireKey()
+			case n < 70:
+				r.keyStep()
+			default:
+				r.objectStep()
 			}
-			r.call("delete", func(ctx context.Context, b *buckets) (any, error) {
-				return nil, errors.Join(b.follower.Stop(), b.js.DeleteKeyValue(ctx, r.stream), b.js.DeleteObjectStore(ctx, r.stream))
-			})
+			for _, kind := range []string{"KV_", "OBJ_"} {
+				fields := []string{"state.messages", "state.first_seq", "state.last_seq", "state.num_subjects", "state.num_deleted"}
+				r.converge(kind+r.stream, func(s *side) string { return s.api("STREAM.INFO."+kind+r.stream, nil, fields...) })
+			}
+		}
+		r.call("delete", func(ctx context.Context, b *buckets) (any, error) {
+			return nil, errors.Join(b.follower.Stop(), b.js.DeleteKeyValue(ctx, r.stream), b.js.DeleteObjectStore(ctx, r.stream))
 		})
-	}
+	})
 }
 
 // buckets are those of one side.
@@ -49,14 +51,14 @@ type buckets struct {
 	js       jetstream.JetStream
 	keys     jetstream.KeyValue
 	objects  jetstream.ObjectStore
-	follower jetstream.KeyWatcher // of all keys, since the bucket was created
+	follower jetstream.KeyWatcher // watches the updates of all keys
 }
 
 // call compares the result of a call of the library. Of a server's refusal it compares the number.
 func (r *run) call(what string, do func(context.Context, *buckets) (any, error)) {
 	r.t.Helper()
 	r.both(what, func(s *side) string {
-		ctx, cancel := context.WithTimeout(r.t.Context(), harness.Patience)
+		ctx, cancel := context.WithTimeout(r.t.Context(), *patience)
 		defer cancel()
 		result, err := do(ctx, &s.buckets)
 		if refusal, ok := errors.AsType[*jetstream.APIError](err); ok {
@@ -68,23 +70,84 @@ func (r *run) call(what string, do func(context.Context, *buckets) (any, error))
 	})
 }
 
-func (r *run) createBuckets() {
+func (r *run) createBuckets() jetstream.KeyValueConfig {
 	config := jetstream.KeyValueConfig{
 		Bucket: r.stream, History: oneOf[uint8](r, 1, 1, 2, 5),
 		MaxValueSize: oneOf[int32](r, 0, 200), MaxBytes: oneOf[int64](r, 0, 0, 700),
 	}
+	if config.MaxBytes == 0 && r.IntN(2) == 0 {
+		config.LimitMarkerTTL = time.Second
+	}
+	for _, s := range r.sides {
+		js, err := jetstream.New(s.nc, jetstream.WithDefaultTimeout(harness.Patience))
+		s.check(err)
+		s.check(second(js.CreateKeyValue(r.t.Context(), config)))
+		s.check(second(js.CreateObjectStore(r.t.Context(), jetstream.ObjectStoreConfig{Bucket: r.stream})))
+	}
+	r.openBuckets()
+	r.history = append(r.history, fmt.Sprintf("%+v", config))
+	return config
+}
+
+func (r *run) openBuckets() {
 	for _, s := range r.sides {
 		var err error
-		s.js, err = jetstream.New(s.nc)
+		s.js, err = jetstream.New(s.nc, jetstream.WithDefaultTimeout(harness.Patience))
 		s.check(err)
-		s.keys, err = s.js.CreateKeyValue(r.t.Context(), config)
+		s.keys, err = s.js.KeyValue(r.t.Context(), r.stream)
 		s.check(err)
-		s.objects, err = s.js.CreateObjectStore(r.t.Context(), jetstream.ObjectStoreConfig{Bucket: r.stream})
+		s.objects, err = s.js.ObjectStore(r.t.Context(), r.stream)
 		s.check(err)
 		s.follower, err = s.keys.WatchAll(r.t.Context(), jetstream.UpdatesOnly())
 		s.check(err)
 	}
-	r.history = append(r.history, fmt.Sprintf("%+v", config))
+}
+
+func (r *run) unfollow() {
+	for _, s := range r.sides {
+		s.check(s.follower.Stop())
+	}
+}
+
+// updateKeys changes the configuration of the key-value store.
+func (r *run) updateKeys(config *jetstream.KeyValueConfig) {
+	next := *config
+	switch n := r.IntN(4); {
+	case n == 0:
+		next.History = oneOf[uint8](r, 1, 2, 5, 64)
+	case n == 1:
+		next.MaxValueSize = oneOf[int32](r, 0, 200, math.MaxInt32)
+	case n == 2 && config.LimitMarkerTTL == 0: // a full store has no room for a marker
+		next.MaxBytes = oneOf[int64](r, 0, 700, 1<<30)
+	default:
+		next.TTL = time.Duration(oneOf(r, 0, never, century))
+	}
+	r.call(fmt.Sprintf("update to %+v", next), func(ctx context.Context, b *buckets) (any, error) {
+		if _, err := b.js.UpdateKeyValue(ctx, next); err != nil {
+			return nil, err
+		}
+		*config = next
+		return nil, nil
+	})
+}
+
+// expireKey writes an entry with a TTL, and waits until the entry and its markers are gone. The revisions show how many
+// markers there were. The follower leaves meanwhile, because it would miss entries on a slow machine.
+func (r *run) expireKey() {
+	r.unfollow()
+	isPurge := r.IntN(2) == 0
+	r.call(fmt.Sprint("expire a key, purge=", isPurge), func(ctx context.Context, b *buckets) (any, error) {
+		if !isPurge {
+			return b.keys.Create(ctx, "brief", nil, jetstream.KeyTTL(time.Second))
+		}
+		return nil, errors.Join(second(b.keys.Put(ctx, "brief", nil)), b.keys.Purge(ctx, "brief", jetstream.PurgeTTL(time.Second)))
+	})
+	for _, s := range r.sides {
+		harness.Eventually(r.t, "the key has expired", func() bool {
+			return s.api("STREAM.INFO.KV_"+r.stream, object{"subjects_filter": "$KV.*.brief"}, "state.subjects") == "state.subjects=<nil>"
+		})
+	}
+	r.openBuckets()
 }
 
 func describeEntry(e jetstream.KeyValueEntry) string {
@@ -154,6 +217,10 @@ func (r *run) keyStep() {
 			}
 			return []any{s.Values(), s.History(), s.TTL(), s.Bytes()}, nil
 		})
+	case n < 88 && r.uses.extremes:
+		r.watch(append(numbered("x.%036d", oneOf(r, 40, 101, 1000)), key))
+	case n < 90 && r.uses.extremes:
+		r.watch([]string{"x.*", "*.a"})
 	default:
 		r.watch(oneOf(r, []string{key}, []string{">"}, []string{"x.*", "a"}))
 	}
@@ -168,7 +235,7 @@ func (r *run) watch(keys []string) {
 		"last": nil, "history": jetstream.IncludeHistory(), "headers": jetstream.MetaOnly(), "resume": jetstream.ResumeFromRevision(uint64(1 + r.IntN(9))),
 	}
 	kind := oneOf(r, "last", "last", "history", "headers", "resume")
-	r.call(fmt.Sprint("watch ", keys, " ", kind), func(ctx context.Context, b *buckets) (any, error) {
+	r.call(fmt.Sprint("watch ", abridge(fmt.Sprint(keys)), " ", kind), func(ctx context.Context, b *buckets) (any, error) {
 		w, err := b.keys.WatchFiltered(ctx, slices.Clone(keys), options[kind])
 		if err != nil {
 			return nil, err

@@ -82,13 +82,20 @@ func startNATSWith(t *testing.T, o *natsd.Options) string {
 
 func startServer(t *testing.T, o *natsd.Options) *natsd.Server {
 	t.Helper()
+	s := launchServer(t, o)
+	t.Cleanup(func() { s.Shutdown(); s.WaitForShutdown() })
+	return s
+}
+
+// launchServer starts a nats-server that the caller must stop.
+func launchServer(t *testing.T, o *natsd.Options) *natsd.Server {
+	t.Helper()
 	o.Host, o.Port, o.NoLog, o.NoSigs = "127.0.0.1", -1, true, true
 	s, err := natsd.NewServer(o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.Start()
-	t.Cleanup(func() { s.Shutdown(); s.WaitForShutdown() })
 	if !s.ReadyForConnections(harness.Patience) {
 		t.Fatal("nats-server is not ready")
 	}

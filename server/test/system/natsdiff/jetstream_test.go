@@ -1,8 +1,8 @@
 package natsdiff
 
 import (
+	"bytes"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -12,15 +12,7 @@ import (
 	"testing"
 	"time"
 
-	natsd "github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
-
-	"github.com/trunkline-mq/trunkline/server/test/harness"
-)
-
-var (
-	firstSeed = flag.Uint64("seed", 0, "first seed of TestJetStreamBehavesAlike and TestSourcesBehaveAlike")
-	seeds     = flag.Uint64("seeds", 30, "number of their seeds")
 )
 
 // steps is the number of random requests for each seed.
@@ -41,11 +33,15 @@ const (
 	resets          = "consumer resets"
 	sources         = "sources"
 	otherAdvisories = "advisories"
+	invalidConfigs  = "invalid configurations"
+	reportedConfigs = "reported configurations"
+	queueLimits     = "limits of queues"
+	restarts        = "restarts"
 )
 
 // untested are the differences in what the steps never ask for.
 var untested = []string{
-	"limits of queues", "secure erasure", "stored bytes", "restarts", "timestamps",
+	"secure erasure", "stored bytes", "timestamps",
 	"reserved headers", "retention policy changes", "atomic batches", "schedules", "compression", "priority groups",
 }
 
@@ -70,7 +66,8 @@ func readDifferences(t *testing.T) map[string]bool {
 func TestManualListsTheAcceptedDifferences(t *testing.T) {
 	known := append([]string{
 		removedMessages, changedFilter, failedMessages, redeliveryOrder, lateReports,
-		positions, noWait, pendingLimit, purgeBeyond, otherAdvisories, directGets, resets, sources,
+		positions, noWait, pendingLimit, purgeBeyond, otherAdvisories, directGets, resets, sources, restarts, invalidConfigs, reportedConfigs,
+		queueLimits,
 	}, untested...)
 	slices.Sort(known)
 	if listed := slices.Sorted(maps.Keys(readDifferences(t))); !slices.Equal(listed, known) {
@@ -78,24 +75,17 @@ func TestManualListsTheAcceptedDifferences(t *testing.T) {
 	}
 }
 
-// The test sends random requests to both servers, and compares each response and the state after it. Use -seed N -seeds
-// 1 to repeat a failure, and a higher -seeds to search for failures. Check which server is right, because nats-server
-// reports a wrong count after a purge for about one seed in 100.
+// The test sends random requests to both servers, and compares each response and the state after it.
 func TestJetStreamBehavesAlike(t *testing.T) {
-	theirs, ours := startNATSWith(t, &natsd.Options{JetStream: true, StoreDir: t.TempDir()}), harness.Start(t, "--nats").Client
-	accepted := readDifferences(t)
-	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			r := &run{t: t, Rand: rand.New(rand.NewPCG(seed, 0)), accepts: accepted, stream: fmt.Sprint("S", seed), consumers: make(map[string]*consumer)}
-			r.sides = [2]*side{newSide(t, theirs, r.stream), newSide(t, ours, r.stream)}
-			r.createStream()
-			for range steps {
-				r.step()
-				r.compareState()
-			}
-			r.api("STREAM.DELETE."+r.stream, nil, "success")
-		})
-	}
+	forSeeds(t, 30, func(r *run) {
+		r.consumers = make(map[string]*consumer)
+		r.createStream()
+		for range steps {
+			r.step()
+			r.compareState()
+		}
+		r.api("STREAM.DELETE."+r.stream, nil, "success")
+	})
 }
 
 // object is JSON.
@@ -111,13 +101,20 @@ type side struct {
 	buckets
 	replies map[string]string // reply subjects by delivery.id
 	pins    map[string]string // pin ids by consumer
+	// isRenumbered is set after a restart, from which on consumer sequences are not compared.
+	isRenumbered bool
 }
 
 func newSide(t *testing.T, address, stream string) *side {
-	s := &side{t: t, nc: connect(t, address), pushed: make(map[string]*nats.Subscription), replies: make(map[string]string)}
+	s := &side{t: t, pushed: make(map[string]*nats.Subscription), replies: make(map[string]string)}
 	s.pins = make(map[string]string)
-	s.advisories = s.subscribe("$JS.EVENT.ADVISORY.CONSUMER.*." + stream + ".*")
+	s.connect(address, stream)
 	return s
+}
+
+func (s *side) connect(address, stream string) {
+	s.nc = connect(s.t, address)
+	s.advisories = s.subscribe("$JS.EVENT.ADVISORY.CONSUMER.*." + stream + ".*")
 }
 
 func (s *side) check(err error) {
@@ -134,7 +131,7 @@ func (s *side) subscribe(subject string) *nats.Subscription {
 }
 
 func (s *side) request(subject string, header nats.Header, body []byte) *nats.Msg {
-	m, err := s.nc.RequestMsg(&nats.Msg{Subject: subject, Header: header, Data: body}, harness.Patience)
+	m, err := s.nc.RequestMsg(&nats.Msg{Subject: subject, Header: header, Data: body}, *patience)
 	if err != nil {
 		return &nats.Msg{Data: fmt.Appendf(nil, `{"error":{"err_code":%q}}`, err)}
 	}
@@ -158,10 +155,17 @@ func encode(body any) []byte {
 	return text
 }
 
+// decodeExactly keeps all digits of large numbers.
+func decodeExactly(text []byte, into any) error {
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	return decoder.Decode(into)
+}
+
 // pick returns fields of a JSON object as name=value. Their names are paths with dots.
 func pick(text []byte, fields ...string) string {
 	var all object
-	if json.Unmarshal(text, &all) != nil {
+	if decodeExactly(text, &all) != nil {
 		return string(text)
 	}
 	if all["error"] != nil {
@@ -174,7 +178,7 @@ func pick(text []byte, fields ...string) string {
 			inner, _ := value.(object)
 			value = inner[name]
 		}
-		found = append(found, fmt.Sprint(path, "=", value))
+		found = append(found, path+"="+abridge(fmt.Sprint(value)))
 	}
 	return strings.Join(found, " ")
 }
@@ -185,12 +189,12 @@ type delivery struct {
 	seq, attempt, number uint64
 }
 
-func (d delivery) id() string { return fmt.Sprint(d.consumer, ".", d.number) }
+func (d delivery) id() string { return fmt.Sprint(d.consumer, ".", d.seq, ".", d.attempt) }
 
 // receive reads up to n messages, or up to a status. It returns the deliveries, and a text with all that is compared.
 func (s *side) receive(sub *nats.Subscription, n int) (all []delivery, text string) {
 	for range n {
-		m, err := sub.NextMsg(harness.Patience)
+		m, err := sub.NextMsg(*patience)
 		if err != nil {
 			return all, text + err.Error()
 		}
@@ -203,6 +207,9 @@ func (s *side) receive(sub *nats.Subscription, n int) (all []delivery, text stri
 			s.pins[meta.Consumer] = id
 		}
 		d := delivery{meta.Consumer, meta.Sequence.Stream, meta.NumDelivered, meta.Sequence.Consumer % (1 << 40)} // without the number of resets
+		if s.isRenumbered {
+			d.number = 0
+		}
 		all, s.replies[d.id()] = append(all, d), m.Reply
 		text += fmt.Sprintf("%s %q %v %+v pending=%d; ", m.Subject, m.Data, m.Header, d, meta.NumPending)
 	}
@@ -212,11 +219,15 @@ func (s *side) receive(sub *nats.Subscription, n int) (all []delivery, text stri
 // advisoryList returns all advisories so far. Without others, it leaves out the kinds that only nats-server sends.
 func (s *side) advisoryList(others bool) string {
 	for n, _, _ := s.advisories.Pending(); n > 0; n-- {
-		m, err := s.advisories.NextMsg(harness.Patience)
+		m, err := s.advisories.NextMsg(*patience)
 		s.check(err)
 		known := strings.Contains(m.Subject, "MAX_DELIVERIES") || strings.Contains(m.Subject, "MSG_TERMINATED") && !strings.Contains(string(m.Data), "deleted")
 		if known || others {
-			s.advised = append(s.advised, m.Subject+" "+pick(m.Data, "type", "stream", "consumer", "consumer_seq", "stream_seq", "deliveries", "reason"))
+			fields := []string{"type", "stream", "consumer", "stream_seq", "deliveries", "reason"}
+			if !s.isRenumbered {
+				fields = append(fields, "consumer_seq")
+			}
+			s.advised = append(s.advised, m.Subject+" "+pick(m.Data, fields...))
 		}
 	}
 	slices.Sort(s.advised)
@@ -237,6 +248,8 @@ type run struct {
 	removes    bool     // the steps include limits, rollups and other removals from the middle
 	consumers  map[string]*consumer
 	renaming   renaming
+	servers    *servers
+	uses       features
 }
 
 // consumer is what the steps know of a consumer.
@@ -248,6 +261,8 @@ type consumer struct {
 	failed    bool   // a message has exceeded max_deliver
 	filtered  bool   // now or earlier
 	reordered bool   // there was a -NAK or a purge
+	isRewound bool   // a reset has gone to a removed message
+	isAway    bool   // the subscriber of a push consumer has left
 	pushed    uint64 // deliveries that were read
 	expected  uint64 // deliveries that a push consumer has at least when it is idle
 }
@@ -265,28 +280,34 @@ func (r *run) both(what string, do func(*side) string) string {
 
 func (r *run) fail(what, want, got string) {
 	r.t.Helper()
+	r.skipIfOracleIsWrong()
 	r.t.Fatalf("%s\nnats-server: %s\ntrunkline:   %s\nbefore it:\n%s", what, want, got, strings.Join(r.history, "\n"))
 }
 
 // api sends a request to both servers, and reports whether it has succeeded.
 func (r *run) api(subject string, body any, fields ...string) bool {
 	r.t.Helper()
-	return !strings.HasPrefix(r.both(subject+" "+string(encode(body)), func(s *side) string { return s.api(subject, body, fields...) }), "error")
+	return !strings.HasPrefix(r.both(subject+" "+abridge(string(encode(body))), func(s *side) string { return s.api(subject, body, fields...) }), "error")
 }
 
 // converge waits until both servers report the same. Both apply some effects of a request after its answer.
 func (r *run) converge(what string, read func(*side) string) {
 	r.t.Helper()
-	pause := time.NewTicker(time.Millisecond)
+	pause := time.NewTimer(0)
 	defer pause.Stop()
-	for late := time.Now().Add(harness.Patience); ; <-pause.C {
+	for begin := time.Now(); ; <-pause.C {
 		want, got := read(r.sides[0]), read(r.sides[1])
 		if want == got {
 			return
 		}
-		if time.Now().After(late) {
+		waited := time.Since(begin)
+		if waited > *patience {
 			r.fail(what, want, got)
 		}
+		if waited > *patience/10 {
+			r.skipIfOracleIsWrong()
+		}
+		pause.Reset(time.Millisecond + waited/4)
 	}
 }
 
@@ -296,19 +317,25 @@ func (r *run) compareState() {
 	r.converge("stream", func(s *side) string { return s.api("STREAM.INFO."+r.stream, nil, fields...) })
 	for _, name := range slices.Sorted(maps.Keys(r.consumers)) {
 		c := r.consumers[name]
-		if c.config["deliver_subject"] != nil {
+		if c.config["deliver_subject"] != nil && !c.isAway {
 			r.readPushed(name, c)
 		}
-		fields := []string{"num_pending", "num_ack_pending", "num_waiting", "delivered.consumer_seq"}
+		fields := []string{"num_pending", "num_ack_pending", "num_waiting", "push_bound"}
+		if !r.sides[0].isRenumbered {
+			fields = append(fields, "delivered.consumer_seq")
+		}
 		if !c.failed || !r.accepts[failedMessages] {
 			fields = append(fields, "num_redelivered")
 		}
-		skips := c.filtered || r.removes || r.config["retention"] == "interest"
+		skips := c.filtered || c.isRewound || r.removes || r.config["retention"] == "interest"
 		if !skips || !r.accepts[positions] {
 			fields = append(fields, "delivered.stream_seq")
 		}
 		if !skips && !c.reordered || !r.accepts[positions] {
-			fields = append(fields, "ack_floor.stream_seq", "ack_floor.consumer_seq")
+			fields = append(fields, "ack_floor.stream_seq")
+			if !r.sides[0].isRenumbered {
+				fields = append(fields, "ack_floor.consumer_seq")
+			}
 		}
 		r.converge("consumer "+name, func(s *side) string { return s.api("CONSUMER.INFO."+r.stream+"."+name, nil, fields...) })
 	}

@@ -5,8 +5,6 @@ import (
 	"maps"
 
 	"github.com/nats-io/nats.go"
-
-	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
 // streamOptions returns random options that change no message.
@@ -28,6 +26,9 @@ func (r *run) addConsumerOptions(config object) {
 	if !isPush && r.IntN(3) == 0 {
 		config["priority_policy"] = oneOf(r, "overflow", "pinned_client", "prioritized")
 		config["priority_groups"] = []string{"g"}
+	}
+	if config["priority_policy"] == "pinned_client" {
+		config["priority_timeout"] = never
 	}
 }
 
@@ -54,11 +55,12 @@ func (r *run) reset(name string, c *consumer) {
 		return
 	}
 	seq := 1 + r.IntN(int(r.lastSeq())+1)
-	hasSameFloor := !c.filtered && !r.removes && !c.reordered && c.config["opt_start_seq"] == nil
+	hasSameFloor := !c.filtered && !r.removes && !c.reordered && !c.isRewound && c.config["opt_start_seq"] == nil
 	if hasSameFloor && r.IntN(2) == 0 {
 		seq = 0
 	}
 	if r.api("CONSUMER.RESET."+r.stream+"."+name, object{"seq": seq}, "reset_seq", "num_ack_pending", "delivered.consumer_seq") {
+		c.isRewound = c.isRewound || seq > 0 && r.isDeleted(uint64(seq))
 		c.held = nil
 		clear(c.due)
 		clear(c.delayed)
@@ -78,7 +80,7 @@ func (r *run) getBatch() {
 		defer func() { s.check(sub.Unsubscribe()) }()
 		s.check(s.nc.PublishRequest("$JS.API.DIRECT.GET."+r.stream, sub.Subject, encode(body)))
 		for {
-			m, err := sub.NextMsg(harness.Patience)
+			m, err := sub.NextMsg(*patience)
 			s.check(err)
 			r.normalizeDirect(m)
 			text += fmt.Sprintf("%v %q; ", m.Header, m.Data)

@@ -29,9 +29,7 @@ func (r *run) drawRenaming(config object) {
 		n.random = &run{Rand: rand.New(rand.NewPCG(uint64(crc32.ChecksumIEEE([]byte(r.stream))), 0))}
 		n.subscribers = make(map[*side]*nats.Subscription)
 		n.republished = make(map[*side][]string)
-		for _, s := range r.sides {
-			n.subscribers[s] = s.subscribe("again." + r.stream + ".>")
-		}
+		r.subscribeToRepublished()
 	}
 	config["subject_transform"] = oneOf(n.random, nil, nil, object{"src": r.stream + ".a", "dest": r.stream + ".b"},
 		object{"src": r.stream + ".*", "dest": "moved." + r.stream + ".{{partition(2,1)}}"})
@@ -39,6 +37,12 @@ func (r *run) drawRenaming(config object) {
 		object{"src": r.stream + ".*", "dest": "again." + r.stream + ".$1", "headers_only": true})
 	if config["retention"] == "interest" { // as the manual says, nats-server leaves out the messages that no consumer wants
 		config["republish"] = nil
+	}
+}
+
+func (r *run) subscribeToRepublished() {
+	for _, s := range r.sides {
+		r.renaming.subscribers[s] = s.subscribe("again." + r.stream + ".>")
 	}
 }
 

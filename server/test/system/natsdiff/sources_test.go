@@ -4,11 +4,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"strings"
 	"testing"
 
-	natsd "github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
@@ -18,25 +16,18 @@ import (
 const lastValue = "last"
 
 func TestSourcesBehaveAlike(t *testing.T) {
-	t.Parallel()
-	theirs, ours := startNATSWith(t, &natsd.Options{JetStream: true, StoreDir: t.TempDir()}), harness.Start(t, "--nats").Client
-	accepted := readDifferences(t)
-	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			r := &run{t: t, Rand: rand.New(rand.NewPCG(seed, 0)), accepts: accepted, stream: fmt.Sprint("S", seed)}
-			r.sides = [2]*side{newSide(t, theirs, r.stream), newSide(t, ours, r.stream)}
-			origin := r.stream + "A"
-			r.api("STREAM.CREATE."+origin, object{"name": origin, "subjects": []string{origin + ".>"}}, "config.name")
-			r.createWithSource(r.drawSource(origin, r.fillOrigin(origin)))
-			r.fillOrigin(origin)
-			r.publishToOrigin(origin+".a.x", nil, lastValue)
-			r.both("copies", r.awaitCopies)
-			r.api("STREAM.INFO."+r.stream, object{"subjects_filter": ">"}, "state.messages", "state.last_seq", "state.subjects")
-			for _, name := range []string{r.stream, origin} {
-				r.api("STREAM.DELETE."+name, nil, "success")
-			}
-		})
-	}
+	forSeeds(t, 30, func(r *run) {
+		origin := r.stream + "A"
+		r.api("STREAM.CREATE."+origin, object{"name": origin, "subjects": []string{origin + ".>"}}, "config.name")
+		r.createWithSource(r.drawSource(origin, r.fillOrigin(origin)))
+		r.fillOrigin(origin)
+		r.publishToOrigin(origin+".a.x", nil, lastValue)
+		r.both("copies", r.awaitCopies)
+		r.api("STREAM.INFO."+r.stream, object{"subjects_filter": ">"}, "state.messages", "state.last_seq", "state.subjects")
+		for _, name := range []string{r.stream, origin} {
+			r.api("STREAM.DELETE."+name, nil, "success")
+		}
+	})
 }
 
 // fillOrigin publishes some messages, and returns their number.

@@ -3,6 +3,7 @@ package natsdiff
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -22,12 +23,15 @@ func (r *run) subject() string { return r.orRenamed(r.stream + "." + oneOf(r, "a
 func (r *run) createStream() {
 	r.removes = r.IntN(3) > 0
 	r.config = object{
-		"name": r.stream, "subjects": []string{r.stream + ".*"}, "allow_direct": true,
+		"name": r.stream, "subjects": []string{r.stream + ".*"}, "allow_direct": true, "duplicate_window": never,
 		"retention": oneOf(r, "limits", "limits", "workqueue", "interest"), "storage": oneOf(r, "file", "memory"),
 		"allow_rollup_hdrs": r.removes && r.IntN(3) > 0,
 	}
 	maps.Copy(r.config, r.limits())
 	maps.Copy(r.config, r.streamOptions())
+	if r.uses.restarts && r.accepts[restarts] {
+		r.config["storage"] = "file"
+	}
 	r.drawRenaming(r.config)
 	create := func() bool {
 		return r.api("STREAM.CREATE."+r.stream, r.config, "config.retention", "config.persist_mode", "config.first_seq", "config.consumer_limits")
@@ -55,7 +59,13 @@ func (r *run) step() {
 	r.t.Helper()
 	name := oneOf(r, "c", "d")
 	c := r.consumers[name]
-	switch n := r.IntN(100); {
+	switch n := r.IntN(112); {
+	case n >= 109 && r.uses.restarts:
+		r.restartWithConsumers()
+	case n >= 103 && n < 109 && r.uses.leaves && c != nil:
+		r.leaveOrReturn(name, c)
+	case n >= 100 && n < 103 && c != nil:
+		r.shortenAckWait(name, c)
 	case n < 28:
 		r.publish()
 	case n < 30:
@@ -98,10 +108,18 @@ func (r *run) publish() {
 	if header.Get("Nats-Rollup") == "all" && slices.ContainsFunc(slices.Collect(maps.Values(r.consumers)), isFiltered) && r.accepts[removedMessages] {
 		header = nil // nats-server keeps counting the removed messages
 	}
+	mayBeFull := r.removes && r.config["retention"] == "interest" && r.config["discard"] == "new"
+	if mayBeFull && len(r.consumers) > 0 && !r.hasUnfiltered() && r.accepts[queueLimits] {
+		return
+	}
 	r.published++
 	r.both(fmt.Sprint("publish ", subject, " ", header), func(s *side) string {
 		return pick(s.request(subject, header, fmt.Append(nil, "m", r.published)).Data, "stream", "seq", "duplicate")
 	})
+}
+
+func (r *run) hasUnfiltered() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(r.consumers)), func(c *consumer) bool { return !c.filtered })
 }
 
 func (r *run) purge() {
@@ -156,13 +174,18 @@ func (r *run) updateStream() {
 		r.limits(), r.limits(), object{"description": "new"}, object{"max_consumers": 2},
 		oneOf(r, object{"persist_mode": "async"}, object{"max_msgs": -2, "pedantic": true}, object{"consumer_limits": object{"inactive_threshold": 2 * never}}),
 		object{"subjects": []string{r.stream + ".a", r.stream + ".b"}}, object{"subjects": []string{r.stream + ".>"}}))
+	if config["max_msgs_per_subject"] != r.config["max_msgs_per_subject"] && r.accepts[removedMessages] {
+		config["max_msgs"] = r.config["max_msgs"]
+		config["max_bytes"] = r.config["max_bytes"]
+	}
 	r.drawRenaming(config)
 	if r.isQueue() { // nats-server keeps acknowledged messages whose subjects have left the stream
 		config["subjects"] = r.config["subjects"]
 	}
-	if r.api("STREAM.UPDATE."+r.stream, config, "config.subjects", "config.deny_purge", "config.deny_delete", "config.max_consumers", "config.description") {
+	if r.declare("STREAM.UPDATE."+r.stream, string(encode(config)), config) {
 		r.config = config
 	}
+	r.compareConfig("STREAM.INFO." + r.stream)
 }
 
 func (r *run) get() {
@@ -181,8 +204,21 @@ func (r *run) get() {
 }
 
 func (r *run) filter() object {
+	if r.uses.extremes && r.IntN(3) == 0 {
+		overlapping := []string{r.stream + ".*", "*.a"}
+		if r.accepts[positions] { // nats-server counts a message twice if it matches both filters
+			overlapping[1] = "*.unused"
+		}
+		return object{"filter_subjects": oneOf(r, overlapping, append(numbered(r.stream+".%036d", oneOf(r, 45, 101, 1000)), r.subject()))}
+	}
 	return oneOf(r, object{}, object{"filter_subject": r.subject()}, object{"filter_subject": r.subject()},
 		object{"filter_subjects": []string{r.stream + ".a", r.stream + ".b"}})
+}
+
+// extremeRedelivery returns unusual settings of a consumer, with which no acknowledgement is overdue during a test.
+func (r *run) extremeRedelivery() object {
+	return oneOf(r, nil, object{"max_deliver": oneOf(r, 9_999_999, math.MaxInt32, math.MaxInt64)}, object{"ack_wait": oneOf(r, 72*never, century)},
+		object{"max_deliver": -1, "backoff": slices.Repeat([]int64{oneOf(r, never, 72*never)}, oneOf(r, 1, 101, 1000))})
 }
 
 func (r *run) createConsumer(name string) {
@@ -192,6 +228,9 @@ func (r *run) createConsumer(name string) {
 			"ack_policy": oneOf(r, "explicit", "explicit", "explicit", "all"), "ack_wait": never,
 			"max_deliver": oneOf(r, -1, -1, 1, 2, 3), "max_ack_pending": oneOf(r, 0, 1, 2, 5, 200_000),
 		})
+	}
+	if config["ack_policy"] != "none" && r.uses.extremes {
+		maps.Copy(config, r.extremeRedelivery())
 	}
 	filter := r.filter()
 	maps.Copy(config, filter)
@@ -206,6 +245,9 @@ func (r *run) createConsumer(name string) {
 	}
 	if seq, ok := config["opt_start_seq"].(int); ok && r.config["retention"] == "interest" && r.accepts[removedMessages] {
 		config["opt_start_seq"] = min(seq, int(r.lastSeq())+1)
+	}
+	if config["deliver_policy"] == "last_per_subject" && r.config["retention"] == "interest" && r.accepts[removedMessages] {
+		config["deliver_policy"] = "last"
 	}
 	if r.IntN(4) == 0 {
 		config["deliver_subject"] = fmt.Sprint("push.", r.stream, ".", len(r.history))
@@ -227,9 +269,10 @@ func (r *run) createConsumer(name string) {
 
 func (r *run) setConsumer(name, action string, config object) bool {
 	r.t.Helper()
-	return r.api("CONSUMER.CREATE."+r.stream+"."+name, object{"stream_name": r.stream, "action": action, "config": config},
-		"config.max_deliver", "config.max_ack_pending", "config.filter_subject", "config.filter_subjects", "config.deliver_policy",
-		"config.sample_freq", "config.priority_policy", "config.priority_timeout", "config.inactive_threshold")
+	isAccepted := r.api("CONSUMER.CREATE."+r.stream+"."+name, object{"stream_name": r.stream, "action": action, "config": config}, "name")
+	// After a restart, nats-server responds to the first update with the earlier configuration.
+	r.compareConfig("CONSUMER.INFO." + r.stream + "." + name)
+	return isAccepted
 }
 
 func (r *run) deleteConsumer(name string) {
@@ -242,17 +285,26 @@ func (r *run) deleteConsumer(name string) {
 
 func (r *run) updateConsumer(name string, c *consumer) {
 	config := maps.Clone(c.config)
-	switch n := r.IntN(4); {
+	switch n := r.IntN(5); {
 	case n == 0:
 		maps.Copy(config, oneOf(r, object{"mem_storage": true}, object{"max_waiting": 7}, object{"description": "new"}, object{"deliver_policy": "new"}))
 	case n == 1 && config["deliver_policy"] != "last_per_subject" && r.mayChangeFilter(name):
 		delete(config, "filter_subjects")
 		config["filter_subject"] = oneOf(r, r.subject(), r.stream+".*") // after it has lost its filter, nats-server counts no new messages
+		if filter := r.filter(); filter["filter_subjects"] != nil {
+			delete(config, "filter_subject")
+			maps.Copy(config, filter)
+		}
 		c.filtered = true
 	case config["ack_policy"] == "none", r.removes && config["deliver_subject"] != nil:
 		return
 	case n == 2 && len(c.due) == 0:
 		config["max_deliver"] = oneOf(r, -1, 2, 4)
+	case n == 2:
+		r.lowerMaxDeliver(name, c)
+		return
+	case n == 3 && r.uses.extremes && len(c.due) == 0:
+		maps.Copy(config, r.extremeRedelivery())
 	default:
 		limit := oneOf(r, 1, 3, 100)
 		if r.accepts[pendingLimit] {
@@ -269,6 +321,9 @@ func (r *run) updateConsumer(name string, c *consumer) {
 func (r *run) mayChangeFilter(name string) bool {
 	position := func(s *side) string { return s.api("CONSUMER.INFO."+r.stream+"."+name, nil, "delivered.stream_seq") }
 	if r.accepts[changedFilter] && (r.config["retention"] == "workqueue" || position(r.sides[0]) != position(r.sides[1])) {
+		return false
+	}
+	if r.accepts[changedFilter] && r.isQueue() && r.consumers[name].config["ack_policy"] == "none" {
 		return false
 	}
 	if r.accepts[changedFilter] && (r.isQueue() || r.removes) && r.info(name).NumAckPending > 0 {
@@ -300,20 +355,24 @@ func (r *run) pull(name string, c *consumer) {
 	if batch == 0 {
 		return
 	}
-	r.ask(fmt.Sprint("pull ", name, " ", batch), c, batch, func(*side) (string, string) { return "$JS.API.CONSUMER.MSG.NEXT." + r.stream + "." + name, "" })
+	r.ask(fmt.Sprint("pull ", name, " ", batch), c, object{"batch": batch, "no_wait": true}, r.nextOf(name))
 }
 
-// ask sends a request for messages that does not wait. to returns its subject, and the start of its payload.
-func (r *run) ask(what string, c *consumer, batch int, to func(*side) (subject, prefix string)) {
+func (r *run) nextOf(name string) func(*side) (subject, prefix string) {
+	return func(*side) (string, string) { return "$JS.API.CONSUMER.MSG.NEXT." + r.stream + "." + name, "" }
+}
+
+// ask sends a request for messages. to returns its subject, and the start of its payload.
+func (r *run) ask(what string, c *consumer, request object, to func(*side) (subject, prefix string)) {
 	r.t.Helper()
 	r.take(what, c, func(s *side) ([]delivery, string) {
 		sub := s.subscribe(nats.NewInbox())
 		defer func() { s.check(sub.Unsubscribe()) }()
 		subject, prefix := to(s)
-		body := object{"batch": batch, "no_wait": true}
+		body := maps.Clone(request)
 		maps.Copy(body, s.priorityFields(c))
 		s.check(s.nc.PublishRequest(subject, sub.Subject, append([]byte(prefix), encode(body)...)))
-		all, text := s.receive(sub, batch)
+		all, text := s.receive(sub, request["batch"].(int))
 		if strings.Contains(text, "status 423") {
 			delete(s.pins, c.config["durable_name"].(string))
 		}
@@ -325,6 +384,13 @@ func (r *run) ask(what string, c *consumer, batch int, to func(*side) (subject, 
 func (r *run) acknowledge(name string, c *consumer) {
 	d := oneOf(r, c.held...)
 	report := oneOf(r, "+ACK", "+ACK", "", "+NXT", "-NAK", "-NAK", "-NAK", fmt.Sprintf(`-NAK {"delay":%d}`, never), "+WPI", "+TERM", "+TERM no use")
+	if r.uses.extremes && r.IntN(8) == 0 {
+		report = oneOf(r, "-NAK 72h", fmt.Sprintf(`-NAK {"delay":%d}`, century), "+TERM "+strings.Repeat("x", 200))
+	}
+	if r.mayAwaitRedelivery(name, c) && r.IntN(3) == 0 {
+		r.postponeBriefly(name, c)
+		return
+	}
 	nak, pushes := strings.HasPrefix(report, "-NAK"), c.config["deliver_subject"] != nil
 	attempts := uint64(0)
 	for _, other := range c.held {
@@ -339,8 +405,8 @@ func (r *run) acknowledge(name string, c *consumer) {
 		return
 	case report == "-NAK" && len(c.due) > 0 && slices.Max(slices.Collect(maps.Keys(c.due))) > d.seq && r.accepts[redeliveryOrder]:
 		return
-	case fails && (report != "-NAK" || len(c.due) > 0 || r.isQueue()) && r.accepts[failedMessages]: // nats-server notices it only at the next delivery
-		return
+	case fails && (report != "-NAK" || len(c.due) > 0 || r.isQueue() || c.isAway) && r.accepts[failedMessages]:
+		return // nats-server notices it only at the next delivery
 	}
 	purged := r.isDeleted(d.seq)
 	if purged && strings.HasPrefix(report, "+TERM") && r.accepts[lateReports] {
@@ -351,6 +417,9 @@ func (r *run) acknowledge(name string, c *consumer) {
 	}
 	if fails || !nak && report != "+WPI" {
 		ends := func(seq uint64) bool { return seq == d.seq || seq < d.seq && !fails && c.config["ack_policy"] == "all" }
+		if !fails && c.config["ack_policy"] == "all" && r.accepts[lateReports] { // nats-server would ignore a -NAK for an earlier delivery
+			c.held = c.held[slices.Index(c.held, d):]
+		}
 		c.held = slices.DeleteFunc(c.held, func(other delivery) bool { return ends(other.seq) })
 		maps.DeleteFunc(c.due, func(seq uint64, _ bool) bool { return ends(seq) })
 	}
@@ -360,7 +429,7 @@ func (r *run) acknowledge(name string, c *consumer) {
 	c.reordered = c.reordered || nak
 	what := fmt.Sprintf("%q for %+v", report, d)
 	if report == "+NXT" {
-		r.ask(what, c, 1, func(s *side) (string, string) { return s.replies[d.id()], "+NXT " })
+		r.ask(what, c, object{"batch": 1, "no_wait": true}, func(s *side) (string, string) { return s.replies[d.id()], "+NXT " })
 		return
 	}
 	r.both(what, func(s *side) string { return string(s.request(s.replies[d.id()], nil, []byte(report)).Data) })
@@ -374,6 +443,7 @@ func (r *run) acknowledge(name string, c *consumer) {
 	case report != "-NAK":
 		c.delayed[d.seq] = true
 	default:
-		c.due[d.seq], c.expected = true, c.pushed+1
+		c.due[d.seq] = true
+		c.expected = c.pushed + 1
 	}
 }
