@@ -160,6 +160,9 @@ func (s *Service) checkAmongOthers(ctx context.Context, t *broker.Topic, c *Cons
 	if err != nil {
 		return faultOf(err)
 	}
+	if limit := configOf(t).MaxConsumers; !exists && limit > 0 && count >= limit {
+		return badConsumer(10026, "maximum consumers limit reached")
+	}
 	isOther := func(g coordinator.StreamConsumer) bool { return g.Name != c.Name }
 	return c.checkStream(t, otherConsumers{count, slices.ContainsFunc(overlapping, isOther)})
 }

@@ -275,9 +275,6 @@ func (c *ConsumerConfig) checkStream(t *broker.Topic, others otherConsumers) *Fa
 			return Refused("an ordered consumer on a stream with several partitions is", "use a durable consumer: each subject stays in order")
 		}
 	}
-	if stream.MaxConsumers > 0 && others.count >= stream.MaxConsumers {
-		return badConsumer(10026, "maximum consumers limit reached")
-	}
 	if stream.Retention != retentionWork {
 		return nil
 	}

@@ -74,3 +74,13 @@ func TestUpdateRefusesLimitsThatAConsumerExceeds(t *testing.T) {
 		expect(t, limit, codeOf(fault), want)
 	}
 }
+
+func TestLoweredMaxConsumersRefusesOnlyNewConsumers(t *testing.T) {
+	f := withStream(t, `"max_consumers":2`, "")
+	f.must(f.putConsumer(f.local, "c", ""))
+	f.must(f.putConsumer(f.local, "d", ""))
+	_, fault := f.s.UpdateStream(t.Context(), f.local, streamOf(t, `"max_consumers":1`))
+	f.must(fault)
+	expect(t, "an existing consumer", codeOf(f.putConsumer(f.local, "c", "")), 0)
+	expect(t, "a new consumer", codeOf(f.putConsumer(f.local, "e", "")), 10026)
+}
