@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,6 +36,7 @@ type link struct {
 
 	mu      sync.Mutex
 	current *member       // nil while a server is searched
+	last    *member       // the newest value of current that was not nil; it may be closed
 	err     error         // why the last search has failed, or nil
 	changed chan struct{} // closed and replaced with each change
 }
@@ -47,8 +49,19 @@ func (l *link) set(m *member, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.current, l.err = m, err
+	l.last = cmp.Or(m, l.last)
 	close(l.changed)
 	l.changed = make(chan struct{})
+}
+
+// doubted returns the last connection while a server is searched, and otherwise nil.
+func (l *link) doubted() *member {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.current != nil {
+		return nil
+	}
+	return l.last
 }
 
 // keep replaces the connection whenever it fails, until ctx ends.

@@ -63,6 +63,7 @@ func (n *session) Lost() <-chan struct{} { return n.life.Done() }
 func (n *session) Renew(ctx context.Context) (until time.Time, _ error) {
 	err := metadata.ErrSessionLost
 	if n.life.Err() == nil {
+		n.extendDuringSearch(ctx)
 		err = n.store.link.do(ctx, func(ctx context.Context, m *member) error {
 			asked := time.Now()
 			renewed, err := n.keepAlive(ctx, m)
@@ -87,6 +88,19 @@ func (n *session) Renew(ctx context.Context) (until time.Time, _ error) {
 		return time.Time{}, fmt.Errorf("%w: lease %016x of etcd", err, n.lease)
 	}
 	return until, err
+}
+
+// extendTime limits extendDuringSearch, because its server may be dead.
+const extendTime = 100 * time.Millisecond
+
+// extendDuringSearch extends the lease without a promise. A search waits for reads, which can take longer than the lease
+// lasts while the majority needs a slow disk. An extension needs only the leader.
+func (n *session) extendDuringSearch(ctx context.Context) {
+	if m := n.store.link.doubted(); m != nil {
+		ctx, cancel := context.WithTimeout(ctx, extendTime)
+		defer cancel()
+		_, _ = n.keepAlive(m.context(ctx), m) // Renew repeats it
+	}
 }
 
 func (n *session) keepAlive(ctx context.Context, m *member) (*pb.LeaseKeepAliveResponse, error) {

@@ -44,7 +44,7 @@ var (
 // Client asks a plugin. It is safe for concurrent use.
 type Client struct {
 	rpc     metadatapb.MetadataClient
-	timeout time.Duration
+	timeout func() time.Duration
 }
 
 var _ metadata.Store = (*Client)(nil)
@@ -54,12 +54,17 @@ func NewClient(cc grpc.ClientConnInterface) *Client { return NewClientTimeout(cc
 
 // NewClientTimeout is NewClient with another bound for each call; List has five times as long.
 func NewClientTimeout(cc grpc.ClientConnInterface, timeout time.Duration) *Client {
+	return NewPacedClient(cc, func() time.Duration { return timeout })
+}
+
+// NewPacedClient is NewClientTimeout with a bound that may change. It calls timeout for each call.
+func NewPacedClient(cc grpc.ClientConnInterface, timeout func() time.Duration) *Client {
 	return &Client{rpc: metadatapb.NewMetadataClient(cc), timeout: timeout}
 }
 
 // Describe returns the store's description.
 func (c *Client) Describe(ctx context.Context) (metadata.Description, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.timeout())
 	defer cancel()
 	resp, err := c.rpc.Describe(ctx, &metadatapb.DescribeRequest{})
 	if err != nil {
@@ -88,7 +93,7 @@ func (c *Client) Get(ctx context.Context, key string) (metadata.Entry, error) {
 	if err := metadata.CheckKey(key); err != nil {
 		return metadata.Entry{}, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.timeout())
 	defer cancel()
 	resp, err := c.rpc.Get(ctx, &metadatapb.GetRequest{Key: key})
 	if err != nil {
@@ -109,7 +114,7 @@ func (c *Client) List(ctx context.Context, prefix string) (metadata.Snapshot, er
 	if err := metadata.CheckPrefix(prefix); err != nil {
 		return metadata.Snapshot{}, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, listFactor*c.timeout)
+	ctx, cancel := context.WithTimeout(ctx, listFactor*c.timeout())
 	defer cancel() // also ends the stream when an answer is bad
 	stream, err := c.rpc.List(ctx, &metadatapb.ListRequest{Prefix: prefix})
 	if err != nil {
@@ -139,7 +144,7 @@ func (c *Client) Commit(ctx context.Context, t metadata.Txn) (metadata.Revision,
 	if err := errors.Join(t.Check(), ctx.Err()); err != nil {
 		return 0, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.timeout())
 	defer cancel()
 	resp, err := c.rpc.Commit(ctx, txnToPB(t))
 	if err != nil {
@@ -169,7 +174,7 @@ func (c *Client) Watch(ctx context.Context, prefix string, after metadata.Revisi
 	if err := metadata.CheckPrefix(prefix); err != nil {
 		return nil, err
 	}
-	s, first, err := begin(ctx, listFactor*c.timeout, "watch", func(life context.Context) (grpc.ServerStreamingClient[metadatapb.WatchResponse], error) {
+	s, first, err := begin(ctx, listFactor*c.timeout(), "watch", func(life context.Context) (grpc.ServerStreamingClient[metadatapb.WatchResponse], error) {
 		return c.rpc.Watch(life, &metadatapb.WatchRequest{Prefix: prefix, After: int64(after)})
 	})
 	if err != nil {

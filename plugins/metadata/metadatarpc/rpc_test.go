@@ -209,13 +209,13 @@ func each(t *testing.T, ctx context.Context, c *Client, check func(name string, 
 func TestEveryCallHasADeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := lying(t, &liar{hang: true})
-		c.timeout = 30 * time.Millisecond
+		c.timeout = func() time.Duration { return 30 * time.Millisecond }
 		each(t, t.Context(), c, func(name string, err error) {
 			if !errors.Is(err, ErrDeadline) || !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("%s: %v", name, err)
 			}
 		})
-		c.timeout = time.Hour
+		c.timeout = func() time.Duration { return time.Hour }
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
 		defer cancel()
 		if _, err := c.Get(ctx, "/k"); !errors.Is(err, ErrDeadline) {
@@ -353,7 +353,7 @@ func TestTransactionsWithoutAnswerAreUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		txn := metadata.Txn{Puts: []metadata.Put{{Key: "/k"}}}
 		c, stop := connect(t, func(s *grpc.Server) { metadatapb.RegisterMetadataServer(s, &liar{hang: true}) })
-		c.timeout = 30 * time.Millisecond
+		c.timeout = func() time.Duration { return 30 * time.Millisecond }
 		if _, err := c.Commit(t.Context(), txn); !errors.Is(err, metadata.ErrUnknown) || !errors.Is(err, ErrDeadline) {
 			t.Errorf("no answer in time: %v", err)
 		}

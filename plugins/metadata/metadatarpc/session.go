@@ -117,7 +117,7 @@ var _ metadata.Session = (*session)(nil)
 
 // Session begins a session; ctx bounds only that.
 func (c *Client) Session(ctx context.Context) (metadata.Session, error) {
-	s, first, err := begin(ctx, c.timeout, "session", func(life context.Context) (grpc.ServerStreamingClient[metadatapb.SessionResponse], error) {
+	s, first, err := begin(ctx, c.timeout(), "session", func(life context.Context) (grpc.ServerStreamingClient[metadatapb.SessionResponse], error) {
 		return c.rpc.Session(life, &metadatapb.SessionRequest{})
 	})
 	if err != nil {
@@ -151,7 +151,7 @@ func (n *session) Renew(ctx context.Context) (time.Time, error) {
 		return time.Time{}, fmt.Errorf("%w: %d", metadata.ErrSessionLost, n.id)
 	default:
 	}
-	ctx, cancel := context.WithTimeout(ctx, n.client.timeout)
+	ctx, cancel := context.WithTimeout(ctx, n.client.timeout())
 	defer cancel()
 	asked := time.Now()
 	resp, err := n.client.rpc.Renew(ctx, &metadatapb.RenewRequest{Session: uint64(n.id)})

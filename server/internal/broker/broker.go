@@ -194,6 +194,9 @@ func (b *Broker) CheckRoom(ctx context.Context) error { return b.pool.CheckRoom(
 // Stretch returns a time limit that suits the speed of the machine.
 func (b *Broker) Stretch(usual time.Duration) time.Duration { return b.pool.Stretch(usual) }
 
+// NoteSlowVoter makes Stretch allow for a voter with a slow disk, for some time.
+func (b *Broker) NoteSlowVoter() { b.pool.NoteSlowVoter() }
+
 // ID returns the number of this broker in its cluster, or catalog.NoBroker.
 func (b *Broker) ID() int32 { return b.peers.id() }
 

@@ -52,7 +52,20 @@ const (
 // answers, renews the lease of the leaders, and keeps the broker's entry up to date.
 func (n *Node) watchSession(ctx context.Context, s metadata.Session, entry catalog.LiveBroker) {
 	incarnation := n.Self().Incarnation
+	var stopKeeping func() // nil unless a second goroutine renews the session
+	defer func() {
+		if stopKeeping != nil {
+			stopKeeping()
+		}
+	}()
 	for {
+		switch isSlow := n.broker.Stretch(renewTime) > renewTime; { // one round may then outlast the session
+		case isSlow && stopKeeping == nil:
+			stopKeeping = keepAlive(ctx, s)
+		case !isSlow && stopKeeping != nil:
+			stopKeeping()
+			stopKeeping = nil
+		}
 		short, cancel := context.WithTimeout(ctx, n.broker.Stretch(renewTime))
 		lease, err := s.Renew(short)
 		cancel()
@@ -164,7 +177,7 @@ func (n *Node) register(ctx context.Context, before metadata.SessionID) (_ metad
 	if err != nil {
 		return nil, entry, err
 	}
-	defer keepAlive(ctx, session)()
+	defer keepAlive(ctx, session)() // on a slow machine, the registration can outlast the session
 	if d, err := s.Describe(ctx); err == nil { // otherwise the configured time counts
 		n.mu.Lock()
 		n.granted = d.SessionTimeout
@@ -193,13 +206,16 @@ func (n *Node) register(ctx context.Context, before metadata.SessionID) (_ metad
 	return session, entry, nil
 }
 
-// keepAlive renews a new session until stop is called. On a slow machine, the registration can take longer than the session.
+// keepAlive renews a session often, until stop is called.
 func keepAlive(ctx context.Context, s metadata.Session) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var task sync.WaitGroup
 	task.Go(func() {
 		for backoff.Sleep(ctx, retryPause) == nil {
-			_, _ = s.Renew(ctx) // watchSession reports a failure that lasts
+			// The store extends the session first, so a late confirmation must not delay the next attempt.
+			short, cancel := context.WithTimeout(ctx, time.Second)
+			_, _ = s.Renew(short) // watchSession reports a failure that lasts
+			cancel()
 		}
 	})
 	return func() { cancel(); task.Wait() }

@@ -24,9 +24,13 @@ func (n *Node) updateVoters(ctx context.Context) (own metadata.Voter, _ error) {
 	if n.opt.Voting == nil {
 		return own, nil
 	}
-	voters, err := n.opt.Voting.Voters(ctx, n.votingRoster())
+	roster := n.votingRoster()
+	voters, err := n.opt.Voting.Voters(ctx, roster)
 	if err != nil {
 		return own, err
+	}
+	if slices.ContainsFunc(voters, func(v metadata.Voter) bool { return slices.Contains(roster.Slow, v.Broker) }) {
+		n.broker.NoteSlowVoter()
 	}
 	if at := slices.IndexFunc(voters, func(v metadata.Voter) bool { return v.Local }); at >= 0 {
 		own = voters[at]

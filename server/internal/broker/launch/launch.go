@@ -56,6 +56,8 @@ type Spec struct {
 	OnUp       func(ctx context.Context, inst *Instance) error
 	OnDown     func(inst *Instance, err error)
 	OnFault    func(err error) // may be nil
+	// Stretch may lengthen the time limit of a call of a metadata plugin. It may be nil.
+	Stretch func(usual time.Duration) time.Duration
 }
 
 // Instance is one run of a plugin. Of the contracts, it has only that of its kind.

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/fairtimeout"
 	"github.com/trunkline-mq/trunkline/plugins/auth/authrpc"
@@ -150,7 +151,12 @@ func (c *child) up(ctx context.Context, process *host.Instance) error {
 	case KindMetadata:
 		// The first calls need no longer limit, because they are repeated, and their errors explain what the start waits for.
 		timeout := fairtimeout.Stretch(metadatarpc.CallTimeout, inst.StartTime)
-		inst.Metadata = metadatarpc.NewClientTimeout(conn, timeout)
+		inst.Metadata = metadatarpc.NewPacedClient(conn, func() time.Duration {
+			if c.spec.Stretch == nil {
+				return timeout
+			}
+			return max(timeout, c.spec.Stretch(metadatarpc.CallTimeout))
+		})
 		inst.Voting = metadatarpc.NewVotingClientTimeout(conn, timeout)
 	case KindPartitioner:
 		inst.Partitioner = partitionerrpc.NewPacedClient(conn, process.Limit)

@@ -50,7 +50,7 @@ func (p *Pool) Metadata(ctx context.Context) (metadata.Store, error) { return p.
 func (p *Pool) newMetadataSupervisor() launch.Supervisor {
 	admitted := false // used only by the supervisor's goroutine
 	return p.newSupervisor(KindMetadata, p.metadataName(), launch.Spec{
-		Config: p.opt.Metadata.Config,
+		Config: p.opt.Metadata.Config, Stretch: p.stretchForVoters,
 		OnUp: func(ctx context.Context, inst *launch.Instance) error {
 			if started := p.opt.Metadata.Started; started != nil {
 				started(inst)

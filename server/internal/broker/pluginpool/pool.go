@@ -92,11 +92,12 @@ type Pool struct {
 	opt Options
 	log *slog.Logger
 
-	metadataSup launch.Supervisor // immutable after New
-	metadata    current[metadata.Store]
-	thirdParty  thirdParty
-	startTime   atomic.Int64 // shortest start of the default store
-	optionals   []*optional  // immutable after New
+	metadataSup   launch.Supervisor // immutable after New
+	metadata      current[metadata.Store]
+	thirdParty    thirdParty
+	startTime     atomic.Int64              // shortest start of the default store
+	slowVoterSeen atomic.Pointer[time.Time] // see NoteSlowVoter
+	optionals     []*optional               // immutable after New
 
 	instance string         // identifies this process to the stores; new at each start
 	files    *logdir.Budget // open files of all stores
@@ -173,9 +174,28 @@ func (p *Pool) Start(ctx context.Context) error {
 	return nil
 }
 
-// Stretch returns a time limit that suits the speed of the machine, which the start of the default store shows.
+// Stretch returns a time limit that suits the speed of the machine, which the start of the default store shows, and
+// the speed of the voters' disks.
 func (p *Pool) Stretch(usual time.Duration) time.Duration {
-	return fairtimeout.Stretch(usual, time.Duration(p.startTime.Load()))
+	return max(fairtimeout.Stretch(usual, time.Duration(p.startTime.Load())), p.stretchForVoters(usual))
+}
+
+const (
+	// slowVoterFactor lengthens time limits while commits may wait for a slow disk. A new session needs two commits, and
+	// each of them can wait for two syncs.
+	slowVoterFactor = 4
+	// slowVoterTime outlasts the loss of a session, with which the cluster forgets that a broker's disk is slow.
+	slowVoterTime = 2 * time.Minute
+)
+
+// NoteSlowVoter lengthens the time limits for slowVoterTime, because the majority of the voters may need a slow disk.
+func (p *Pool) NoteSlowVoter() { p.slowVoterSeen.Store(new(time.Now())) }
+
+func (p *Pool) stretchForVoters(usual time.Duration) time.Duration {
+	if seen := p.slowVoterSeen.Load(); seen != nil && time.Since(*seen) < slowVoterTime {
+		return slowVoterFactor * usual
+	}
+	return usual
 }
 
 // Close stops the plugins and releases the logs that are still open. Call it once, after Start.

@@ -11,7 +11,9 @@ import (
 	"net/url"
 	"os/signal"
 	"path/filepath"
+	"sync"
 	"syscall"
+	"time"
 
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
@@ -49,7 +51,20 @@ func run(stdin io.Reader, stderr io.Writer) error {
 		return err
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
 	defer stop()
+	tasks.Go(func() {
+		for changed := e.Server.LeaderChangedNotify(); ; {
+			select {
+			case <-changed:
+				changed = e.Server.LeaderChangedNotify()
+				awaitFirstSync(ctx, e.Server, e.Server.Cluster().Members())
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
 	_, _ = fmt.Fprintln(stderr, quorum.Started)
 	select {
 	case <-ctx.Done():
@@ -95,6 +110,10 @@ func configure(member quorum.MemberConfig, stderr io.Writer) (*embed.Config, err
 	c.SnapshotCount = 1000
 	c.SnapshotCatchUpEntries = 500
 	c.MaxWalFiles = 1
+
+	// The log makes changes durable. Each commit of the database blocks reads and renewals of sessions for two syncs, so
+	// with the default of 100 ms, a member with a slow disk would hardly ever answer.
+	c.BackendBatchInterval = 5 * time.Second
 
 	lines := zapcore.NewConsoleEncoder(zapcore.EncoderConfig{
 		LevelKey: "level", MessageKey: "msg", ConsoleSeparator: ": ", EncodeLevel: zapcore.LowercaseLevelEncoder,
