@@ -212,12 +212,12 @@ func readTopic(s *server, name string) state {
 	return st
 }
 
-// readGroup returns the state of a group in all protocols, and whether a backup lists it.
+// readGroup returns the state of a group in all protocols. A group that is stored but not served blocks its name, and
+// fails the backup.
 func readGroup(s *server, name string) state {
 	st := state{}
 	st.add(s.query("GROUP INFO "+name, "UNKNOWN_GROUP"), "settings")
-	if slices.Contains(s.query("BACKUP LIST", "none")["groups"].([]any), any(name)) {
-		st["listed"] = true
+	if len(st) > 0 {
 		st["kafka"] = s.kafkaConfigs(kmsg.ConfigResourceTypeGroupConfig, name)
 	}
 	if stream, consumer, ok := strings.Cut(name, ":"); ok {
