@@ -40,15 +40,20 @@ func (r *run) findContradiction(s *side) string {
 	for name := range r.consumers {
 		var info nats.ConsumerInfo
 		s.decode("CONSUMER.INFO."+r.stream+"."+name, &info)
-		if info.Config.DeliverPolicy != nats.DeliverLastPerSubjectPolicy && info.NumPending != countPending(info, subjects) {
+		pending := pendingSubjects(info, subjects)
+		isWrong := int(info.NumPending) != len(pending)
+		if info.Config.DeliverPolicy == nats.DeliverLastPerSubjectPolicy { // at least one message of each subject is pending
+			isWrong = int(info.NumPending) < len(slices.Compact(pending))
+		}
+		if isWrong {
 			return fmt.Sprintf("%s has num_pending=%d after %d, and the stream returns %v", name, info.NumPending, info.Delivered.Stream, subjects)
 		}
 	}
 	return ""
 }
 
-// countPending counts the messages after a consumer's position that match its filters.
-func countPending(info nats.ConsumerInfo, subjects map[uint64]string) (count uint64) {
+// pendingSubjects returns the sorted subjects of the messages after a consumer's position that match its filters.
+func pendingSubjects(info nats.ConsumerInfo, subjects map[uint64]string) (all []string) {
 	filters := info.Config.FilterSubjects
 	if info.Config.FilterSubject != "" {
 		filters = []string{info.Config.FilterSubject}
@@ -56,8 +61,9 @@ func countPending(info nats.ConsumerInfo, subjects map[uint64]string) (count uin
 	for seq, subject := range subjects {
 		matches := func(filter string) bool { return address.Match(filter, subject) }
 		if seq > info.Delivered.Stream && (len(filters) == 0 || slices.ContainsFunc(filters, matches)) {
-			count++
+			all = append(all, subject)
 		}
 	}
-	return count
+	slices.Sort(all)
+	return all
 }
