@@ -96,16 +96,17 @@ func (l *Log) propose(ctx context.Context, age time.Duration, bytes int64, limit
 }
 
 // keepNewest returns the offset from which size-based retention must not delete records yet, whatever the store proposes.
-// A log on disk keeps what Retention.Keeps says, and one in memory its newest batch.
+// A log on disk keeps what Retention.Keeps says, and one in memory its newest batch while its store has room.
 //
 // A segment that was written under a higher limit can be much longer than the rule allows now. Then only its oldest
 // records are deleted; shrinkOversized frees their space.
 func (l *Log) keepNewest(ctx context.Context, r Retention) record.Offset {
 	const none = math.MaxInt64
 	inMemory := l.dir.pinned()
-	if r.Bytes < 0 || inMemory && l.dir.Healthy() != nil {
+	if r.Bytes < 0 {
 		return none
 	}
+	hasRoom := l.dir.Healthy() == nil
 	longest, _ := r.Segment(none, 0)
 	segments := l.Segments()
 	var left int64
@@ -117,7 +118,7 @@ func (l *Log) keepNewest(ctx context.Context, r Retention) record.Offset {
 		if !r.Keeps(left) {
 			continue
 		}
-		if !inMemory || left == 0 || s.Bytes > longest && l.hasSeveralBatches(ctx, s) {
+		if !inMemory || left == 0 && hasRoom || s.Bytes > longest && l.hasSeveralBatches(ctx, s) {
 			return l.surplusEnd(ctx, s, left, r)
 		}
 	}
