@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
@@ -142,5 +143,10 @@ func MirrorConsumer(stream string, c ConsumerConfig, created time.Time, ends Sou
 		Mirrored bool `json:"mirrored"`
 	}{consumer, true}
 	text, _ := json.Marshal(marked) // cannot fail for fields of these types
-	return backup.Group{Name: group.QueueName(stream, c.Name), Settings: set.Text(), Consumer: text}, nil
+	g := backup.Group{Name: group.QueueName(stream, c.Name), Settings: set.Text(), Consumer: text}
+	const otherFieldsBytes = 1 << 10
+	if stored, _ := json.Marshal(g); len(stored)+otherFieldsBytes > metadata.ValueBytesMax {
+		return backup.Group{}, Refused("a consumer with so many filters and so much metadata is", "shorten them at the source")
+	}
+	return g, nil
 }

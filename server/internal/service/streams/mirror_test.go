@@ -2,8 +2,11 @@ package streams
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
 )
 
 func TestMirrorStreamClassifiesItsSource(t *testing.T) {
@@ -27,5 +30,34 @@ func TestMirrorConsumerSkipsOnlyUpToAFutureStart(t *testing.T) {
 		expect(t, "code", codeOf(fault), 0)
 		c := decode[storedConsumer](t, string(g.Consumer))
 		expect(t, fmt.Sprintf("%+v", ends), fmt.Sprint(c.Skip.To, c.Ends), want)
+	}
+}
+
+func TestMirrorConsumerAcceptsOnlyWhatTheCopyCanLoad(t *testing.T) {
+	filters := func(n, digits int) string {
+		all := make([]string, n)
+		for i := range all {
+			all[i] = fmt.Sprintf(`"s.%0*d"`, digits, i)
+		}
+		return `"filter_subjects":[` + strings.Join(all, ",") + `]`
+	}
+	for name, row := range map[string]struct {
+		fields     string
+		isAccepted bool
+	}{
+		"high max_deliver": {`"max_deliver":2147483647`, true},
+		"partial overlap":  {`"filter_subjects":["s.a.*","s.*.a"]`, true},
+		"included filter":  {`"filter_subjects":["s.a.b","s.*.b"]`, false},
+		"repeated filter":  {`"filter_subjects":["s.a","s.a"]`, false},
+		"many filters":     {filters(3000, 50), true},
+		"too many filters": {filters(10_001, 1), false},
+		"too large in all": {filters(3000, 64) + `,"metadata":{"a":"` + strings.Repeat("x", 130_000) + `"}`, false},
+		"negative backoff": {`"backoff":[-1]`, false},
+	} {
+		g, fault := MirrorConsumer("S", consumerOf(t, `"name":"c","ack_policy":"explicit",`+row.fields), time.Time{}, SourceEnds{})
+		expect(t, name, fault == nil, row.isAccepted)
+		if _, err := group.ParseSettings(g.Settings); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 }
