@@ -2,6 +2,8 @@ package doctor
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -81,5 +83,13 @@ func TestChecksWarnAboutFailedRequestsUnlessSubjectIsGone(t *testing.T) {
 				t.Errorf("%s after %s: %+v", name, code, d.findings)
 			}
 		}
+	}
+}
+
+func TestGroupsNamesADamagedGroup(t *testing.T) {
+	d := Report{source: fixedSource{answer.Groups{Groups: []answer.Group{{Name: "billing", Damage: "it is no JSON"}}}}}
+	d.groups(t.Context())
+	if f := d.findings[0]; f.State != answer.FindingFail || !strings.Contains(fmt.Sprint(f), "trunkline group rm billing") {
+		t.Errorf("got %+v", d.findings)
 	}
 }

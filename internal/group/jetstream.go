@@ -1,6 +1,7 @@
 package group
 
 import (
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -76,10 +77,12 @@ func (r *Records) Prepare(now time.Time, off record.Offset) {
 
 // OfferPrepared reports that the prepared deliveries are stored.
 func (r *Records) OfferPrepared() {
+	r.prepared = slices.DeleteFunc(r.prepared, func(off record.Offset) bool {
+		o, _ := r.open.get(off)
+		return !o.isPrepared
+	})
 	for _, off := range r.prepared {
-		if o, _ := r.open.get(off); o.isPrepared {
-			r.offer(off)
-		}
+		r.offer(off)
 	}
 }
 

@@ -329,10 +329,14 @@ func (r *Records) unready(off record.Offset) {
 
 // without removes an offset from an ascending list.
 func without(list []record.Offset, off record.Offset) []record.Offset {
-	if i, found := slices.BinarySearch(list, off); found {
+	switch i, found := slices.BinarySearch(list, off); {
+	case !found:
+		return list
+	case i == 0: // the usual case must not move a long list
+		return list[1:]
+	default:
 		return slices.Delete(list, i, i+1)
 	}
-	return list
 }
 
 // finish marks a record as done.

@@ -189,7 +189,9 @@ func (r *Records) Deliveries() Deliveries {
 	for _, off := range r.open.offsets() {
 		if o, _ := r.open.get(off); o.attempts > 0 || off < r.DeliveredBefore() {
 			d.Delivered++
-			if o.first > 0 {
+			if o.first == 0 { // the number of its first delivery is not stored, so this assumes one for each later offset
+				d.Since = max(d.Since, r.members.deliveries+uint64(max(r.reached-off, 0)))
+			} else {
 				d.Since = max(d.Since, r.members.deliveries-o.first+1)
 			}
 			continue

@@ -151,6 +151,7 @@ type State struct {
 	Lost      int64      `json:"lost,omitempty"`
 	GivenUp   int64      `json:"given_up,omitempty"`
 	GivenUpAt int64      `json:"given_up_at,omitempty"`
+	Delivered uint64     `json:"delivered,omitempty"`
 }
 
 // NeedsLevel7 reports whether a redriven record has a spare offset.
@@ -175,6 +176,7 @@ type Position struct {
 	Skipped int64              `json:"skipped,omitempty"`
 	Done    [][2]record.Offset `json:"done,omitempty"`
 	Tried   [][5]int64         `json:"tried,omitempty"`
+	Moves   int64              `json:"moves,omitempty"`
 	Runs    [][2]int64         `json:"runs,omitempty"`
 	Copies  []Copies           `json:"copies,omitempty"`
 	Waiting group.Ranges       `json:"waiting,omitempty"` // in State.Redriven

@@ -52,3 +52,23 @@ func TestSaveCheckpointsSharesTransactionsAndDeletesOldParts(t *testing.T) {
 	large.Positions = large.Positions[:1]
 	save(4)
 }
+
+func TestUnreadableGroupIsListedAndCanBeDeleted(t *testing.T) {
+	for _, value := range []string{"{", `{"name":"other","id":"1"}`, `{"name":"jobs:a.b","id":"1","settings":{"max_deliver":5}}`} {
+		s := open(t)
+		put := metadata.Put{Key: Group{Name: "jobs:a.b"}.key(), Value: []byte(value)}
+		if _, err := s.Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{put}}); err != nil {
+			t.Fatal(err)
+		}
+		all, err := Groups(t.Context(), s)
+		if err != nil || len(all) != 1 || all[0].Name != "jobs:a.b" || all[0].Damage == "" {
+			t.Fatalf("%s: got %+v, %v", value, all, err)
+		}
+		if err := DeleteGroup(t.Context(), s, all[0]); err != nil {
+			t.Fatal(err)
+		}
+		if all, err := Groups(t.Context(), s); err != nil || len(all) != 0 {
+			t.Errorf("%s: after the deletion: %+v, %v", value, all, err)
+		}
+	}
+}

@@ -95,6 +95,9 @@ func (s *sender) deferLocked(a *Ack, records []deliveredRecord) bool {
 
 // isUnseenLocked reports whether the log must be opened or refreshed to decide if it has a record.
 func (s *sender) isUnseenLocked(p *sharedPartition, off record.Offset) bool {
+	if p.records.Attempts(off) > 0 { // its delivery was stored, so the report applies even while the log is offline
+		return false
+	}
 	log := p.openLog(s.group.env)
 	if log == nil {
 		return true
@@ -156,10 +159,10 @@ func (s *sender) applyAllLocked(a *Ack, records []deliveredRecord) {
 		s.counts.ackedAt = now
 	}
 	mayGiveUp := known && !p.isOrdered() && (a.Kind == jetstream.Terminated || a.Kind == jetstream.Refused)
-	if mayGiveUp {
+	if mayGiveUp && s.isCheckedLocked(p) { // otherwise updateLocked does it
 		s.giveUpLocked(p, now)
 	}
-	isVoid := known && !isApplied && !s.acceptsLocked(p, a) && p.records.State(a.Of.Offset) != group.Done
+	isVoid := !isApplied && !isForeign && p != nil && s.isVoidLocked(p, a)
 	switch {
 	case a.Stored == nil:
 	case isForeign && s.group.set.Records.Explicit:
@@ -202,6 +205,17 @@ func (s *sender) acceptsLocked(p *sharedPartition, a *Ack) bool {
 		return true
 	}
 	return s.api.name != "" && p.records.Attempts(a.Of.Offset) > 0 || p.records.IsResumed(a.Of.Offset)
+}
+
+// isVoidLocked reports whether a report of an earlier term cannot apply to its unfinished record.
+func (s *sender) isVoidLocked(p *sharedPartition, a *Ack) bool {
+	if a.Of.Run == p.runs.current || !s.group.set.Records.Explicit || p.records.State(a.Of.Offset) == group.Done {
+		return false
+	}
+	if !a.Of.SameGeneration(p.stamp) {
+		return s.api.name == "" // the generations of other groups also change with the id of their topic, as in a restore
+	}
+	return !s.acceptsLocked(p, a)
 }
 
 // openings are the reasons for which the goroutine has work after acknowledgements. While they stay the same, it need
@@ -342,7 +356,7 @@ func (s *sender) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 	}
 	earlier := false
 	coversEarlier := s.api.acksAll && (a.Kind == jetstream.Acked || a.Kind == jetstream.Terminated)
-	if coversEarlier && p.log != nil && off < p.log.HighWatermark() {
+	if coversEarlier && !group.IsSpare(off) && p.hasRecord(off) {
 		earlier = p.records.AckBelow(off, isEarlier)
 	}
 	return s.applyToRecordLocked(p, a, attempt, now) || earlier
@@ -362,7 +376,7 @@ func (s *sender) applyToRecordLocked(p *sharedPartition, a *Ack, attempt int, no
 	if a.Of.Run == p.runs.current && p.records.Attempts(off) == 0 {
 		return false // it was not delivered, or a redrive has made it available again
 	}
-	return p.log != nil && (off < p.log.HighWatermark() || group.IsSpare(off)) && p.records.Ack(off)
+	return p.hasRecord(off) && p.records.Ack(off)
 }
 
 // stampLocked makes acknowledgements of earlier deliveries void, if the group was moved or the topic created again.

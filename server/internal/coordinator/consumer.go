@@ -124,7 +124,7 @@ func (s *sender) blockUnaskedLocked(m *Consumer) bool {
 // trimLocked ends the deliveries of records that were removed, so that they do not count for the group's limit. A
 // consumer also does that for records below the start of the log.
 func (s *sender) trimLocked(p *sharedPartition) {
-	if p.log == nil || s.positions.restored[p.name] {
+	if !s.isCheckedLocked(p) {
 		return
 	}
 	if p.log.UsesTransactions() && !p.log.HasRemovals() { // it hides no record that was read
@@ -151,7 +151,7 @@ func (s *sender) updateAloneLocked(now time.Time) {
 	s.retryRestoredLocked()
 	next := s.updateLocked(now)
 	for _, p := range s.parts.list {
-		isStuck := p.log == nil || s.positions.restored[p.name] || s.group.isFrozenLocked()
+		isStuck := !s.isCheckedLocked(p) || s.group.isFrozenLocked()
 		if isStuck && p.records.Open() > 0 { // it has deliveries of an earlier term
 			s.openLogLocked(s.group.env.topics.lookup(p.name.Topic), p)
 			next = earliest(next, now.Add(offlineRetry))

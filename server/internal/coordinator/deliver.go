@@ -133,9 +133,7 @@ func (s *sender) unlockToReadLocked(ctx context.Context, p *sharedPartition, fro
 	if from == &p.fresh {
 		var err error
 		if from.Loaded {
-			s.group.mu.Unlock()
-			err = from.Count(ctx, p.log)
-			s.group.mu.Lock()
+			err = s.unlockToRecountLocked(ctx, p)
 		} else {
 			err = s.unlockToReadLogLocked(ctx, p, from, at, s.filter)
 		}
@@ -153,6 +151,18 @@ func (s *sender) unlockToReadLocked(ctx context.Context, p *sharedPartition, fro
 		return err
 	}
 	return s.unlockToCountLocked(ctx, p, from)
+}
+
+// unlockToRecountLocked counts the records after the new record that has waited for a member.
+func (s *sender) unlockToRecountLocked(ctx context.Context, p *sharedPartition) (err error) {
+	f := s.filter
+	s.group.mu.Unlock()
+	defer s.group.mu.Lock()
+	if p.fresh.Filter == f.Text {
+		return p.fresh.Count(ctx, p.log)
+	}
+	p.fresh.Pending, err = f.Count(ctx, p.log, p.fresh.Offset+1)
+	return err
 }
 
 // unlockToReadLogLocked is Source.Read. It unlocks the group, unless the record is in the cursor's buffer.
@@ -284,11 +294,9 @@ func (s *sender) sendLocked(p *sharedPartition, from *groupreader.Reader, now ti
 			return true
 		}
 	}
-	if from == &p.fresh && from.Filter != s.filter.Text { // it was read before the filter was changed
-		if s.filter.Text != "" && !group.MatchesAny(s.filter.Patterns, p.log.Subject(&from.Record)) {
-			p.records.Ack(from.Offset)
-			s.changedLocked(p, now)
-		}
+	if s.isDeselectedLocked(p, from) {
+		p.records.Ack(from.Offset)
+		s.changedLocked(p, now)
 	}
 	if _, copied := p.records.Copies()[from.Offset]; !copied && p.log.Removed().Has(from.Offset) {
 		p.records.Remove(from.Offset)
@@ -299,6 +307,15 @@ func (s *sender) sendLocked(p *sharedPartition, from *groupreader.Reader, now ti
 		return true
 	}
 	return s.offerLocked(p, from, now)
+}
+
+// isDeselectedLocked reports whether an unsent record was read under an earlier filter, and the present one excludes it.
+func (s *sender) isDeselectedLocked(p *sharedPartition, from *groupreader.Reader) bool {
+	if !s.filter.IsChanged || s.filter.Text == "" || from.Filter == s.filter.Text {
+		return false
+	}
+	_, isRedriven := p.records.Copies()[from.Offset]
+	return !isRedriven && p.records.Attempts(from.Offset) == 0 && !group.MatchesAny(s.filter.Patterns, p.log.Subject(&from.Record))
 }
 
 // offerLocked sends an available record to the first member that takes it, or prepares that delivery. It returns false if

@@ -55,7 +55,7 @@ func (s *sender) partitionLocked(at group.Partition) *sharedPartition { return s
 
 func (s *sender) statusLocked() deliveryStatus {
 	return deliveryStatus{
-		givenUp: s.counts.givenUp, isFiltered: s.filter.Text != "", isPulled: s.isPulled(), hasDelivered: s.replies.delivered > 0,
+		givenUp: s.counts.givenUp, isFiltered: s.filter.Text != "", isPulled: s.isPulled(), hasDelivered: s.members.Deliveries() > 0,
 		hasDeadline: s.api.name != "" && (s.api.isPaused || s.openRecordsLocked() > 0),
 	}
 }

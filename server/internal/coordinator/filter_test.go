@@ -23,3 +23,26 @@ func TestNewFilterReopensOnlyPassedJobsOfWorkQueue(t *testing.T) {
 		f.expect("delivered", r.got, row.want)
 	})
 }
+
+func TestRecordThatHasWaitedFollowsANewFilter(t *testing.T) {
+	type row struct {
+		filter  string
+		step    func(*fakeReceiver)
+		want    offsets
+		pending int64 // in the first delivery
+	}
+	leave := func(r *fakeReceiver) { r.consumer.Leave() }
+	runRows(t, map[string]row{
+		"wider":                {"t.*", func(*fakeReceiver) {}, offsets{0, 1, 2, 3, 4}, 4},
+		"other":                {"t.odd", func(*fakeReceiver) {}, offsets{1, 3}, 1},
+		"other without member": {"t.odd", leave, offsets{1, 3}, 1},
+	}, func(f *fixture, row row) {
+		f.create(sharing+"filter=t.even", "{}")
+		row.step(f.subscribeWithRoom(0))
+		f.settle()
+		f.must(f.c.Alter(f.Context(), groupName, "", changeSettings("filter="+row.filter)))
+		r := f.subscribe()
+		f.expect("delivered", r.got, row.want)
+		f.expect("pending", r.delivery(0).Pending, row.pending)
+	})
+}

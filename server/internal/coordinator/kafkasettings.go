@@ -83,7 +83,7 @@ func (env *environment) prepareSettings(name string, texts map[string]string) *e
 	set, _ := group.ParseSettings(texts) // the callers report invalid settings
 	switch {
 	case set.Level11Setting() != "":
-		fault = env.broker.Levels().Prepare(broker.Level11, "this value of "+set.Level11Setting())
+		fault = env.broker.Levels().Prepare(broker.Level11, "this value of "+set.Level11Setting()+" in group "+name)
 	case group.IsShareGroupOnly(name, texts):
 		fault = env.broker.Levels().Prepare(broker.Level9, ShareFeature)
 	case texts[group.SessionSetting] != "" || texts[group.HeartbeatSetting] != "":

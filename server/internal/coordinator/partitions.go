@@ -145,13 +145,14 @@ func (s *sender) openLocked(p *sharedPartition, log *commitlog.Partition) {
 	}
 }
 
-// renewLocked replaces the state of a partition. It forgets the deliveries.
-func (s *sender) renewLocked(p *sharedPartition, position record.Offset, done group.Ranges) {
+// renewLocked replaces the state of a partition. It forgets the deliveries, except for those in retries.
+func (s *sender) renewLocked(p *sharedPartition, position record.Offset, done group.Ranges, retries map[record.Offset]group.Retry) {
 	p.skipped += p.records.Skipped()
 	p.records.Abandon()
 	copies := p.records.Copies()
 	reserved := p.records.Reservations()
 	p.records = s.newRecords(p, position, done)
+	p.records.SetRetries(retries)
 	p.records.SetCopies(copies)
 	for off, holder := range reserved {
 		p.records.Reserve(off, holder)
@@ -257,23 +258,28 @@ func (s *sender) cutLocked(p *sharedPartition, end record.Offset) {
 	p.again.Loaded = false
 	retries := p.takeRetriesLocked()
 	maps.DeleteFunc(retries, func(off record.Offset, r group.Retry) bool {
-		return off >= end || r.Phase == group.NoPhase || p.isOrdered()
+		isLost := off >= end && !group.IsSpare(off)
+		return isLost || r.Phase == group.NoPhase || p.isOrdered()
 	})
-	s.renewLocked(p, min(p.records.Position(), end), done)
-	p.records.SetRetries(retries)
+	s.renewLocked(p, min(p.records.Position(), end), done, retries)
 }
 
-// takeRetriesLocked returns the state of the unfinished records, as a planned stop would store it, for use after renewLocked.
+// takeRetriesLocked returns the state of the unfinished records, as a planned stop would store it, for renewLocked.
 func (p *sharedPartition) takeRetriesLocked() map[record.Offset]group.Retry {
 	p.records.Withdraw(time.Now(), 0)
 	p.records.CountInFlight()
 	return p.records.Retried(true)
 }
 
+// isCheckedLocked reports whether the log of a partition is open, and was compared with the state of earlier terms.
+func (s *sender) isCheckedLocked(p *sharedPartition) bool {
+	return p.log != nil && !s.positions.restored[p.name]
+}
+
 // followsLocked reports whether truncateLocked has handled all truncations of a partition.
 func (s *sender) followsLocked(at group.Partition) bool {
 	p := s.parts.byName[at]
-	return p != nil && p.log != nil && !s.positions.restored[at] && p.truncations == p.log.Truncations()
+	return p != nil && s.isCheckedLocked(p) && p.truncations == p.log.Truncations()
 }
 
 // followTruncationLocked handles a truncation that truncateLocked cannot see, because this broker did not know the

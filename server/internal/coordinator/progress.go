@@ -43,7 +43,7 @@ func (s *sender) saveLocked(done func(*errcode.Error)) {
 		return
 	}
 	s.positions.changed = true
-	e := entry.Entry{Lost: s.counts.lost, GivenUp: s.counts.givenUp, GivenUpAt: s.counts.givenUpAt}
+	e := entry.Entry{Lost: s.counts.lost, GivenUp: s.counts.givenUp, GivenUpAt: s.counts.givenUpAt, Delivered: s.sequenceLocked()}
 	weight := 0
 	var failure atomic.Pointer[errcode.Error] // of the entries before the last one
 	collect := func(err *errcode.Error) { failure.CompareAndSwap(nil, err) }
@@ -167,6 +167,7 @@ func (s *sender) completeLocked(e *entry.Position) {
 
 // restore sets the progress to a stored one.
 func (s *sender) restore(positions []group.StoredPosition, from *entry.State) {
+	s.replies.delivered = max(s.replies.delivered, from.Delivered)
 	s.counts.lost = from.Lost
 	s.counts.givenUp = from.GivenUp
 	s.counts.givenUpAt = from.GivenUpAt
@@ -200,6 +201,15 @@ func (s *sender) snapshotLocked(e *entry.Entry) {
 	e.GivenUp = s.counts.givenUp
 	e.GivenUpAt = s.counts.givenUpAt
 	e.Redriven = s.letters.redriven
+	e.Delivered = s.sequenceLocked()
+}
+
+// sequenceLocked returns the consumer sequence to store, or nil. Only JetStream's clients expect it to outlast a term.
+func (s *sender) sequenceLocked() *uint64 {
+	if s.api.name == "" {
+		return nil
+	}
+	return new(s.replies.delivered)
 }
 
 func (s *sender) answerSoonLocked(answers []func(*errcode.Error)) {

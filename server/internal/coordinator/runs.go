@@ -85,10 +85,14 @@ func (p *sharedPartition) hasRecordOf(run int64, off record.Offset) bool {
 	if run == p.runs.current {
 		return true
 	}
-	isInLog := p.log != nil && (isSpare || off < p.log.HighWatermark())
-	return isInLog && slices.ContainsFunc(p.runs.known, func(known entry.Run) bool {
+	return p.hasRecord(off) && slices.ContainsFunc(p.runs.known, func(known entry.Run) bool {
 		return (known[0] == run || known[0] == anyRun) && (isSpare || int64(off) < known[1])
 	})
+}
+
+// hasRecord reports whether an offset is known to be that of a record.
+func (p *sharedPartition) hasRecord(off record.Offset) bool {
+	return p.records.Attempts(off) > 0 || p.log != nil && (off < p.log.HighWatermark() || group.IsSpare(off))
 }
 
 // exportedRunsLocked returns the runs for a copy of the log that has all records which the group has read.

@@ -85,6 +85,7 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, kin
 		g.sender.replies.delivered = 0
 		g.sender.counts.deliveredAt = time.Time{}
 		g.sender.counts.ackedAt = time.Time{}
+		g.sender.saveLocked(nil)
 	}
 	stored := make(chan *errcode.Error, 1)
 	for _, e := range effects {
@@ -144,7 +145,7 @@ func (g *Group) applySeekLocked(plans []seekPlan) []group.Effect {
 	for i, at := range seek.Positions {
 		done := left[i].finished.From(at.Next)
 		if p := g.progress.recordsLocked(at.Partition); p != nil && len(done)+len(left[i].copies) > 0 {
-			g.sender.renewLocked(p, at.Next, done)
+			g.sender.renewLocked(p, at.Next, done, nil)
 			p.records.SetCopies(left[i].copies)
 		}
 	}

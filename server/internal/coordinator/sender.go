@@ -60,7 +60,7 @@ type replies struct {
 	out       Delivery          // that is being sent
 	streams   map[string]string // names of topics by their names in reply subjects
 	subjects  jetstream.SubjectWriter
-	delivered uint64 // deliveries in this term
+	delivered uint64 // deliveries in this term, or for a JetStream consumer since its creation or reset
 	run       int64  // random, see runs.go
 }
 
@@ -107,7 +107,9 @@ func (s *sender) setMembers() {
 
 // alterLocked applies changed settings. ack and order change only without members.
 func (s *sender) alterLocked(before group.Rules) {
+	filter := s.filter.Text
 	s.setMembers()
+	s.filter.IsChanged = s.filter.IsChanged || s.filter.Text != filter
 	api := newAPIConsumer(&s.group.meta)
 	s.api.pauseEnd = api.pauseEnd
 	s.api.isPaused = api.isPaused
@@ -121,10 +123,10 @@ func (s *sender) alterLocked(before group.Rules) {
 			continue
 		}
 		retries := p.takeRetriesLocked()
-		s.renewLocked(p, p.records.Position(), p.records.DoneAbove())
-		if set.Explicit {
-			p.records.SetRetries(retries)
+		if !set.Explicit {
+			retries = nil
 		}
+		s.renewLocked(p, p.records.Position(), p.records.DoneAbove(), retries)
 	}
 	s.signal()
 }
@@ -338,7 +340,7 @@ func (s *sender) updateLocked(now time.Time) (next time.Time) {
 		}
 		s.trimLocked(p)
 		p.ageCacheLocked(now)
-		if !s.positions.restored[p.name] {
+		if s.isCheckedLocked(p) {
 			p.records.Tick(now)
 			s.giveUpLocked(p, now)
 			next = earliest(next, p.records.Deadline())

@@ -145,6 +145,17 @@ func TestShareDecidesAboutAcknowledgementsOfAnEarlierTerm(t *testing.T) {
 	})
 }
 
+func TestShareRefusesTheAcceptanceOfALostRecord(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.create(sharing, "")
+		s := f.shareSession("a")
+		f.expect("fetch", s.call(1), "0#1")
+		f.apply(shortenTo(0), restart, addSubscription, shortenTo(5), restart)
+		f.expect("outcome", s.call(0, s.ack(0, share.Accept)), notHeld)
+		f.expectStored("0")
+	})
+}
+
 func TestShareCountsOnlyDeliveriesThatTheClientMayHaveFailed(t *testing.T) {
 	type row struct {
 		step func(*fakeSession)

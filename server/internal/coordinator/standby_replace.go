@@ -166,6 +166,7 @@ func (s *sender) dropProgressLocked() {
 	}
 	clear(s.delays)
 	s.replies.run = newRun() // the logs may be truncated meanwhile
+	s.replies.delivered = 0
 	s.counts = counts{}
 	s.letters.redriven = nil
 }

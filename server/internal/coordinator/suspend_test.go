@@ -52,6 +52,41 @@ func TestJetStreamDeliveriesKeepTheirDeadlinesAcrossAPlannedStop(t *testing.T) {
 	})
 }
 
+func TestReportAfterAPlannedStopAppliesWhileTheLogIsOffline(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.create(sharing, "{}")
+		r := f.subscribe()
+		f.apply(takeOffline, stopCleanly)
+		f.expect("response", f.report(Ack{Of: r.delivery(0)}), "")
+		f.report(Ack{Of: r.delivery(1), Kind: jetstream.Terminated})
+		f.apply(stopCleanly, func(f *fixture) { f.topic.isOffline = false })
+		f.pass(3 * offlineRetry)
+		f.expectStored("2")
+	})
+}
+
+func TestExportKeepsWhatLaterReportsNeed(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.create(sharing, "{}")
+		f.subscribeWithRoom(0).consumer.Leave()
+		f.apply(seekTo(0))
+		d := f.subscribeWithRoom(2).delivery(1)
+		exported := f.c.export(f.group()).State.Positions[0]
+		f.expect("generation", exported.Moves, d.Generation)
+		f.expect("run", exported.Runs[0][0], d.Run)
+	})
+}
+
+func TestConsumerSequenceOutlastsAPlannedStopAndAnExport(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.create(sharing, "{}")
+		f.ack(f.subscribeWithRoom(3), 0, 1, 2)
+		f.apply(stopCleanly)
+		f.expect("exported", f.c.export(f.group()).State.Delivered, 3)
+		f.expect("next sequence", f.subscribe().delivery(0).Count, 4)
+	})
+}
+
 func TestLastDeliveryIsGivenUpAfterAStopWithoutAnyClient(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.create(sharing+"max_deliver=1", "{}")

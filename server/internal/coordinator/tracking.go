@@ -157,6 +157,7 @@ func (recordProgress) exportLocked(p *sharedPartition, e entry.Position) entry.P
 	e.Copies = entry.CopiesOf(p.reportedCopiesLocked())
 	e.Tried = entry.RetriesOf(p.records.Retries())
 	e.Runs = p.exportedRunsLocked()
+	e.Moves = p.moves
 	return e
 }
 

@@ -29,6 +29,7 @@ type Entry struct {
 	GivenUp    int64           `json:"given_up,omitempty"`    // 0: as before
 	GivenUpAt  int64           `json:"given_up_at,omitempty"` // milliseconds since the epoch; 0: as before
 	Redriven   deadletter.Ends `json:"redriven,omitempty"`    // empty: as before
+	Delivered  *uint64         `json:"delivered,omitempty"`   // the consumer sequence of a JetStream consumer; nil: as before
 	// Undecided has partitions that were offline when the group began to read them. Empty: as before. Those with a
 	// position do not count.
 	Undecided []Place              `json:"undecided,omitempty"`

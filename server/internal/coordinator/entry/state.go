@@ -24,26 +24,32 @@ type Membership struct {
 	IsConsumerType bool
 }
 
+// Counts are the stored numbers about the deliveries of a group, as in Entry.
+type Counts struct {
+	Lost, GivenUp int64
+	GivenUpAt     int64
+	Delivered     uint64
+}
+
 // State is the stored state of a group.
 type State struct {
 	Membership
-	Generation    group.Generation
-	Positions     map[group.Partition]group.StoredPosition
-	Done          map[group.Partition]group.Ranges // with share=records
-	Moves         map[group.Partition]int64
-	Retries       map[group.Partition]map[record.Offset]group.Retry // may include finished records, see Unfinished
-	Runs          map[LogID][]Run                                   // nil for a log: a release before 0.8.0 has stored its position
-	Copies        map[group.Partition]map[record.Offset]group.Copy
-	Ends          map[group.Partition]record.Offset // of logs in memory
-	Delays        map[LogID]time.Time
-	Epochs        map[LogID]record.Epoch
-	Hidden        map[LogID]group.Range
-	Redriven      deadletter.Ends
-	Undecided     []Place
-	Lost, GivenUp int64
-	GivenUpAt     int64
-	Classic       *classicgroup.Record
-	Pending       map[TransactionKey]Pending
+	Counts
+	Generation group.Generation
+	Positions  map[group.Partition]group.StoredPosition
+	Done       map[group.Partition]group.Ranges // with share=records
+	Moves      map[group.Partition]int64
+	Retries    map[group.Partition]map[record.Offset]group.Retry // may include finished records, see Unfinished
+	Runs       map[LogID][]Run                                   // nil for a log: a release before 0.8.0 has stored its position
+	Copies     map[group.Partition]map[record.Offset]group.Copy
+	Ends       map[group.Partition]record.Offset // of logs in memory
+	Delays     map[LogID]time.Time
+	Epochs     map[LogID]record.Epoch
+	Hidden     map[LogID]group.Range
+	Redriven   deadletter.Ends
+	Undecided  []Place
+	Classic    *classicgroup.Record
+	Pending    map[TransactionKey]Pending
 
 	snapshot *partialSnapshot
 }
@@ -93,6 +99,9 @@ func (s *State) change(e Entry) {
 	s.Lost = max(s.Lost, e.Lost)
 	s.GivenUp = max(s.GivenUp, e.GivenUp)
 	s.GivenUpAt = max(s.GivenUpAt, e.GivenUpAt)
+	if e.Delivered != nil {
+		s.Delivered = *e.Delivered
+	}
 	if len(e.Redriven) > 0 {
 		s.Redriven = e.Redriven
 	}

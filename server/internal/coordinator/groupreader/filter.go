@@ -12,10 +12,11 @@ import (
 
 // Filter selects the records that a group gets.
 type Filter struct {
-	Text     string // empty: all records
-	Patterns []string
-	latest   []*subjectindex.Latest // by partition
-	index    *subjectindex.Set
+	Text      string // empty: all records
+	Patterns  []string
+	IsChanged bool                   // the group has had another filter in this term
+	latest    []*subjectindex.Latest // by partition
+	index     *subjectindex.Set
 }
 
 // NewFilter returns the filter of a group. Below the ends, it selects only the last record of each subject. With

@@ -213,7 +213,11 @@ func (r *Roster) PrepareHandover(topicID string, id partition.ID) (undo func()) 
 	if t := r.broker.Groups().Topic(); t == nil || t.Meta.ID != topicID {
 		return func() {}
 	}
-	return r.partition(id).Current().Suspend()
+	c := r.partition(id).Current()
+	if !c.Runs() { // its term has not begun, so the handover would not end it
+		return func() {}
+	}
+	return c.Suspend()
 }
 
 // GivenUp returns how many records each group of this broker has given up, if any.

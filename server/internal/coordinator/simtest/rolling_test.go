@@ -1,6 +1,7 @@
 package simtest
 
 import (
+	"errors"
 	"fmt"
 	"strconv"
 	"sync"
@@ -101,4 +102,46 @@ func TestRollingRestartRepeatsNoJetStreamJob(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLateAcknowledgementAfterAnUncleanElectionFinishesNoNewJob(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		c.CreateTopic("jobs", "partitions=1 replicas=2 min.insync=1")
+		placed := c.WaitInSync("jobs")[0]
+		leader := c.Broker(placed.Leader)
+		follower := c.Broker(placed.Replicas[0] + placed.Replicas[1] - placed.Leader)
+		scenario.API(t, leader, "CONSUMER.CREATE.jobs.c", `{"stream_name":"jobs","config":{"durable_name":"c","ack_policy":"all"}}`)
+		c.WaitReplicated()
+		follower.Stop()
+		scenario.AwaitInSync(t, leader, "jobs", 1)
+		scenario.Request(t, leader.Line(), "SEND jobs lost", "+OK…")
+		_, consumer := scenario.Reopen(t, leader, "jobs", "c")
+		late := scenario.PullOne(t, consumer).Reply()
+		third := c.Broker(6 - leader.ID - follower.ID)
+		leader.Stop()
+		third.Stop() // so no coordinator remembers the delivery
+		c.StartTogether(follower, third)
+		scenario.AwaitAnswer(t, follower, "CLUSTER ELECT jobs/0 unclean=true", `"log_end":0`)
+		scenario.AwaitAnswer(t, follower, "SEND jobs new", "jobs/0@0")
+		scenario.AwaitAnswer(t, follower, "GROUP LAG jobs:c", `"lag":1`)
+		if _, err := scenario.DialNATS(t, follower).Request(late, []byte("+ACK"), 5*time.Second); !errors.Is(err, nats.ErrTimeout) {
+			t.Errorf("the late acknowledgement got %v, and not a timeout", err)
+		}
+		_, consumer = scenario.Reopen(t, follower, "jobs", "c")
+		scenario.WantFetch(t, consumer, "jobs=new")
+	})
+}
+
+func TestShortRequestGetsALastDeliveryFromASlowDisk(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		s := sim.StartServer(t)
+		js, stream := scenario.CreateStream(t, s, jetstream.StreamConfig{Name: "S"})
+		scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{Durable: "c", MaxDeliver: 1})
+		scenario.Publish(t, js, "S", "job")
+		defer s.SlowDisk(time.Second)()
+		if got := scenario.API(t, s, "CONSUMER.MSG.NEXT.S.c", `{"batch":1,"expires":500000000}`); got != "job" {
+			t.Errorf("got %q", got)
+		}
+	})
 }

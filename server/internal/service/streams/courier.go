@@ -175,7 +175,7 @@ func (c *courier) wakeLocked(now time.Time) {
 		}
 	}
 	for _, p := range c.pulls {
-		for _, at := range [2]time.Time{p.expires, p.beatAt} {
+		for _, at := range [2]time.Time{p.end(), p.beatAt} {
 			if !at.IsZero() {
 				next = min(next, max(at.Sub(now), time.Millisecond))
 			}

@@ -29,7 +29,20 @@ type pull struct {
 	keepUntil time.Time
 	skipped   bool // it has missed a message for that reason
 	probed    probed
+	awaits    bool // a message for it is being stored before its delivery
 	PullPriority
+}
+
+// storeTime is how long a request outlasts its expiry while it awaits a message. Otherwise short requests would never get
+// a message from a slow disk.
+const storeTime = 10 * time.Second
+
+// end returns when the request expires, or the zero time.
+func (p *pull) end() time.Time {
+	if p.awaits && !p.expires.IsZero() {
+		return p.expires.Add(storeTime)
+	}
+	return p.expires
 }
 
 // interestTime is how long a request from another broker waits until the subscriptions there are known. After a start
@@ -180,7 +193,7 @@ func (c *courier) expireLocked(now time.Time) {
 			if c.isAbandoned(p, now) {
 				c.endLocked(i, nil)
 			}
-		case !now.Before(p.expires):
+		case !now.Before(p.end()):
 			c.endLocked(i, p.rest("408 Request Timeout"))
 		}
 	}
@@ -210,7 +223,7 @@ func (c *courier) pullLocked(size int, isProbe bool) bool {
 			c.pulls = append(c.pulls[1:], p)
 			looked++
 			continue
-		case !p.served && !p.expires.IsZero() && !c.now.Before(p.expires):
+		case !p.served && !p.expires.IsZero() && !c.now.Before(p.end()):
 			c.endLocked(0, p.rest("408 Request Timeout"))
 			continue
 		case c.hasWrongPinLocked(&p.PullPriority):
@@ -238,8 +251,10 @@ func (c *courier) pullLocked(size int, isProbe bool) bool {
 		}
 		if isProbe {
 			p.probed.add(size)
+			p.awaits = true
 			return true
 		}
+		p.awaits = false
 		c.pauseLocked(p.from)
 		c.pinLocked(p)
 		p.left--
@@ -274,7 +289,9 @@ func (p *pull) endsWhenIdle() bool { return p.noWait && (p.expires.IsZero() || p
 // idleLocked ends the requests that do not wait, because there are no more messages.
 func (c *courier) idleLocked() {
 	for i := len(c.pulls) - 1; i >= 0; i-- {
-		if p := c.pulls[i]; p.seen && p.endsWhenIdle() {
+		p := c.pulls[i]
+		p.awaits = false
+		if p.seen && p.endsWhenIdle() {
 			c.endLocked(i, Status("404 No Messages"))
 		}
 	}
