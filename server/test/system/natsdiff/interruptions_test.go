@@ -23,6 +23,11 @@ func (r *run) restartWithConsumers() {
 		}
 	}
 	r.restart()
+	for id, seq := range r.messageIDs {
+		if seq > 0 && r.accepts[restarts] && r.isDeleted(seq) {
+			r.messageIDs[id] = 0
+		}
+	}
 	r.subscribeToRepublished()
 	for _, name := range slices.Sorted(maps.Keys(r.consumers)) {
 		c := r.consumers[name]

@@ -250,6 +250,8 @@ type run struct {
 	renaming   renaming
 	servers    *servers
 	uses       features
+
+	messageIDs map[string]uint64 // the sequence of each id that was used; 0: nats-server has forgotten the id
 }
 
 // consumer is what the steps know of a consumer.

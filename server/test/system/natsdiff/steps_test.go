@@ -1,6 +1,7 @@
 package natsdiff
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
 	"math"
@@ -22,6 +23,7 @@ func (r *run) subject() string { return r.orRenamed(r.stream + "." + oneOf(r, "a
 
 func (r *run) createStream() {
 	r.removes = r.IntN(3) > 0
+	r.messageIDs = make(map[string]uint64)
 	r.config = object{
 		"name": r.stream, "subjects": []string{r.stream + ".*"}, "allow_direct": true, "duplicate_window": never,
 		"retention": oneOf(r, "limits", "limits", "workqueue", "interest"), "storage": oneOf(r, "file", "memory"),
@@ -97,7 +99,7 @@ func (r *run) step() {
 
 func (r *run) publish() {
 	subject := r.subject()
-	header := oneOf(r, nil, nil, nats.Header{"A": {"1", "2"}}, nats.Header{"Nats-Msg-Id": {fmt.Sprint(r.IntN(5))}},
+	header := oneOf(r, nil, nil, nats.Header{"A": {"1", "2"}}, nats.Header{"Nats-Msg-Id": {r.messageID()}},
 		nats.Header{"Key": {subject}, "Nats-Subject": {"z"}}, nats.Header{"Key": {"k"}, "Timestamp": {"2020-01-01T00:00:00Z"}},
 		oneOf(r, nil, nats.Header{"Nats-Rollup": {oneOf(r, "sub", "sub", "all")}},
 			nats.Header{"Nats-Expected-Last-Subject-Sequence": {fmt.Sprint(r.IntN(r.published + 1))}}))
@@ -114,8 +116,22 @@ func (r *run) publish() {
 	}
 	r.published++
 	r.both(fmt.Sprint("publish ", subject, " ", header), func(s *side) string {
-		return pick(s.request(subject, header, fmt.Append(nil, "m", r.published)).Data, "stream", "seq", "duplicate")
+		response := s.request(subject, header, fmt.Append(nil, "m", r.published)).Data
+		var ack struct{ Seq uint64 }
+		if id := header.Get("Nats-Msg-Id"); id != "" && json.Unmarshal(response, &ack) == nil && ack.Seq > 0 {
+			r.messageIDs[id] = ack.Seq
+		}
+		return pick(response, "stream", "seq", "duplicate")
 	})
+}
+
+// messageID returns one of a few ids, none of which nats-server has forgotten in a restart.
+func (r *run) messageID() string {
+	for id := fmt.Sprint(r.IntN(5)); ; id += "+" {
+		if seq, isUsed := r.messageIDs[id]; !isUsed || seq > 0 {
+			return id
+		}
+	}
 }
 
 func (r *run) hasUnfiltered() bool {
