@@ -304,6 +304,10 @@ func (n *Node) identity(replication bool) peer.Identity {
 // leaveTime is how long a stop waits until the requests of other brokers are answered.
 const leaveTime = 2 * time.Second
 
+// EndRequests returns when this broker has all requests that the others have sent, and they send no more. It can still
+// reach them.
+func (n *Node) EndRequests() { n.mesh.Leave(leaveTime) }
+
 // Close ends the registration and all connections.
 func (n *Node) Close() {
 	reachable := n.cancel != nil && n.ClusterState().Away == nil // before the stop cancels calls of the store
@@ -311,7 +315,7 @@ func (n *Node) Close() {
 		n.cancel()
 	}
 	if n.mesh != nil {
-		n.mesh.Leave(leaveTime)
+		n.EndRequests()
 		n.mesh.Close()
 		n.fetches.Close()
 		n.own.Wait()

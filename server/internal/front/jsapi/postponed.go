@@ -84,11 +84,8 @@ func (s *API) RetryAcks(ctx context.Context) {
 }
 
 // FlushAcks returns when the coordinators at other brokers have the acknowledgements that this broker has got, or after
-// flushTime. Call it when the broker stops.
+// flushTime. Call it when a broker of a cluster stops.
 func (s *API) FlushAcks(ctx context.Context) {
-	if s.peers == nil {
-		return
-	}
 	ctx, cancel := context.WithTimeout(ctx, flushTime)
 	defer cancel()
 	for !s.retryAcks(ctx) && backoff.Sleep(ctx, postponedPause) == nil {

@@ -171,7 +171,10 @@ func (s *Server) Close(ctx context.Context) error {
 	s.bridges.close() // they are clients
 	err := s.drain(ctx)
 	s.groups.Suspend() // while the other brokers can be reached
-	s.jetStream.FlushAcks(ctx)
+	if s.node != nil {
+		s.node.EndRequests() // a broker that does not know the new coordinators yet would go on sending acknowledgements
+		s.jetStream.FlushAcks(ctx)
+	}
 	s.endHTTP()
 	return errors.Join(err, s.closeParts())
 }
