@@ -112,7 +112,6 @@ func (sr *streamRules) enforce(ctx context.Context, inv *inventory, now int64) e
 
 // noteMarkers reads the subjects of expired messages, while the log still has them.
 func (sr *streamRules) noteMarkers(ctx context.Context, inv *inventory, lapsed []record.Offset) {
-	slices.Sort(lapsed)
 	err := sr.scan(ctx, inv, offsetList(lapsed), removal.Range{To: inv.End()}, func(_ record.Offset, r *record.Record) bool {
 		inv.markers.add(slices.Clone(jetstream.Subject(r, sr.cfg.name.Topic)))
 		return true

@@ -161,7 +161,9 @@ func (sr *streamRules) buildInventory(ctx context.Context, r *route) error {
 	inv.clock = inventoryClock{sr.cfg.Clock, sr.cfg.Clock.Wall(), time.Now()}
 	inv.SetFound(r.log.End(), inv.clock.now())
 	inv.bySubject = inv.BySubject()
-	inv.markers.add(inv.Note().Markers...)
+	if err := sr.resumeMarkers(ctx, inv, &known.Set, txns.stable); err != nil {
+		return err
+	}
 	var removed []removal.Range
 	for inv.End() < txns.stable {
 		if err := sr.replay(ctx, inv, &known.Set, min(txns.stable, known.Next(inv.End())+removal.RecentMax)); err != nil {

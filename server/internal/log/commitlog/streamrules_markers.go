@@ -1,12 +1,14 @@
 package commitlog
 
 import (
+	"context"
 	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
 // markers are the subjects whose last message has expired, until their markers are committed. They are stored with the
@@ -87,6 +89,32 @@ func (m *marking) Resolved(o Outcome) {
 		all.waiting = append(all.waiting, m.subject)
 		all.failed = time.Now()
 	}
+}
+
+// resumeMarkers takes over the markers in the note of a new inventory, except for those whose subjects have got a record
+// between the note and end. That record may be the marker itself, and have expired by now.
+func (sr *streamRules) resumeMarkers(ctx context.Context, inv *inventory, want selection, end record.Offset) error {
+	noted := inv.Note().Markers
+	if len(noted) == 0 {
+		return nil
+	}
+	isMissing := make(map[string]bool, len(noted))
+	for _, subject := range noted {
+		isMissing[string(subject)] = true
+	}
+	err := sr.scan(ctx, inv, want, removal.Range{From: inv.Note().End, To: end}, func(_ record.Offset, r *record.Record) bool {
+		delete(isMissing, string(jetstream.Subject(r, sr.cfg.name.Topic)))
+		return len(isMissing) > 0
+	})
+	if err != nil {
+		return err
+	}
+	for _, subject := range noted {
+		if isMissing[string(subject)] {
+			inv.markers.add(subject)
+		}
+	}
+	return nil
 }
 
 // sendMarkers publishes the markers that wait, and reports whether the loop must look at them again.

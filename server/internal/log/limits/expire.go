@@ -2,6 +2,7 @@ package limits
 
 import (
 	"container/heap"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -71,7 +72,7 @@ func (inv *Inventory) expireByTTL(now int64) {
 
 func (inv *Inventory) expire(i int32) {
 	if e := inv.window.at(i); inv.remove(i) && inv.note.Rules.MarkerTTL > 0 && !e.marker {
-		inv.lapsed = append(inv.lapsed, e.offset)
+		inv.lapsed[e.subject] = e.offset
 	}
 }
 
@@ -130,9 +131,13 @@ func (inv *Inventory) Expire(now int64) (due int64) {
 }
 
 // Lapsed returns the expired messages since the last call that were the last of their subjects, and need a marker.
+// They ascend.
 func (inv *Inventory) Lapsed() []record.Offset {
-	all := inv.lapsed
-	inv.lapsed = nil
+	if len(inv.lapsed) == 0 {
+		return nil
+	}
+	all := slices.Sorted(maps.Values(inv.lapsed))
+	inv.lapsed = make(map[subjectID]record.Offset)
 	return all
 }
 

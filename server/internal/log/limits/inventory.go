@@ -29,15 +29,16 @@ type Inventory struct {
 	timetable timetable
 	authors   map[string]bool // of the schedules so far
 	deadlines deadlines
-	removed   []removal.Range // since Take
-	lapsed    []record.Offset // since Lapsed
-	rollups   []wildRollup    // since RolledUp
+	removed   []removal.Range             // since Take
+	lapsed    map[subjectID]record.Offset // since Lapsed
+	rollups   []wildRollup                // since RolledUp
 }
 
 // New returns the inventory of a note. known has its removals, which include all offsets below the start of the log. The
 // caller adds the results of Take to it. With bySubject, which the rules may need, the note must have no messages.
 func New(topic string, n Note, known *removal.Set, bySubject bool) *Inventory {
 	inv := &Inventory{note: n, topic: []byte(topic), known: known, covered: min(known.Next(0), n.End), count: known.Live(0, n.End)}
+	inv.lapsed = make(map[subjectID]record.Offset)
 	if bySubject {
 		inv.window.table = make([]int32, tableMin)
 	}
@@ -145,6 +146,7 @@ func (inv *Inventory) Add(off record.Offset, r *record.Record, now int64) {
 	inv.Skip(off)
 	e, m := inv.describe(off, r)
 	inv.expireByTTL(min(e.written, now)) // a rebuild must not count messages that had expired when the record came
+	delete(inv.lapsed, e.subject)        // the record is the marker of its subject, or makes one needless
 	if m.Rollup == jetstream.RollupAll && inv.BySubject() {
 		for inv.window.live > 0 {
 			inv.remove(inv.window.oldest())

@@ -155,3 +155,28 @@ func TestExpiredPurgeOfAKeyLeavesNoMarker(t *testing.T) {
 		}
 	})
 }
+
+func TestRestartDoesNotRepeatAMarkerThatHasExpired(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		s := sim.StartServer(t)
+		open := func() jetstream.KeyValue {
+			js, err := scenario.NewJetStream(scenario.DialNATS(t, s))
+			scenario.Must(t, err)
+			kv, err := js.CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: "b", LimitMarkerTTL: time.Second})
+			scenario.Must(t, err)
+			return kv
+		}
+		kv := open()
+		<-time.After(1100 * time.Millisecond) // the removals are then stored at the expiry
+		_, err := kv.Create(t.Context(), "a", nil, jetstream.KeyTTL(time.Second))
+		scenario.Must(t, err)
+		<-time.After(2500 * time.Millisecond)
+		s.Kill()
+		s.Start()
+		kv = open()
+		<-time.After(10 * time.Second)
+		if revision, err := kv.Put(t.Context(), "a", nil); err != nil || revision != 3 {
+			t.Errorf("the next revision is %d, %v", revision, err)
+		}
+	})
+}
