@@ -28,7 +28,7 @@ func TestDeclarationsBehaveAlike(t *testing.T) {
 			case n < 38:
 				r.api("STREAM.DELETE."+r.stream, nil, "success")
 				clear(declared)
-			case n < 41 && r.uses.restarts && !(declared[""]["sealed"] == true && r.accepts[reportedConfigs]):
+			case n < 41 && r.uses.restarts && !(declared[""]["sealed"] == true && r.accepts[reportedConfigs]) && !r.restartAppliesLimits():
 				r.restart()
 			case n < 55:
 				r.api("CONSUMER.DELETE."+r.stream+"."+name, nil, "success")

@@ -1,6 +1,7 @@
 package natsdiff
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -14,6 +15,9 @@ const brief = 20 * time.Millisecond
 
 // restartWithConsumers restarts both servers while the workers keep their messages.
 func (r *run) restartWithConsumers() {
+	if r.restartAppliesLimits() {
+		return
+	}
 	for name, c := range r.consumers {
 		if len(c.due) > 0 && r.accepts[restarts] { // nats-server forgets a -NAK without a delay
 			return
@@ -40,6 +44,20 @@ func (r *run) restartWithConsumers() {
 			r.subscribeToPushed(name, c)
 		}
 	}
+}
+
+// restartAppliesLimits reports whether a consumer is older than the consumer_limits of its stream. A restart of nats-server
+// would then change it.
+func (r *run) restartAppliesLimits() bool {
+	var stream nats.StreamInfo
+	var list struct{ Consumers []nats.ConsumerInfo }
+	theirs := r.sides[0]
+	theirs.check(json.Unmarshal(theirs.request("$JS.API.STREAM.INFO."+r.stream, nil, nil).Data, &stream))
+	theirs.check(json.Unmarshal(theirs.request("$JS.API.CONSUMER.LIST."+r.stream, nil, nil).Data, &list))
+	limits := stream.Config.ConsumerLimits
+	return r.accepts[restarts] && slices.ContainsFunc(list.Consumers, func(c nats.ConsumerInfo) bool {
+		return c.Config.InactiveThreshold == 0 && limits.InactiveThreshold != 0 || c.Config.MaxAckPending == 0 && limits.MaxAckPending != 0
+	})
 }
 
 func (r *run) subscribeToPushed(name string, c *consumer) {

@@ -339,6 +339,9 @@ func (r *run) mayChangeFilter(name string) bool {
 	if r.accepts[changedFilter] && (r.config["retention"] == "workqueue" || position(r.sides[0]) != position(r.sides[1])) {
 		return false
 	}
+	if r.accepts[changedFilter] && r.consumers[name].config["deliver_subject"] != nil && r.info(name).Delivered.Stream < r.lastSequence() {
+		return false // nats-server may have passed over the later messages, or not
+	}
 	if r.accepts[changedFilter] && r.isQueue() && r.consumers[name].config["ack_policy"] == "none" {
 		return false
 	}
@@ -462,4 +465,10 @@ func (r *run) acknowledge(name string, c *consumer) {
 		c.due[d.seq] = true
 		c.expected = c.pushed + 1
 	}
+}
+
+func (r *run) lastSequence() uint64 {
+	var info nats.StreamInfo
+	r.sides[0].check(json.Unmarshal(r.sides[0].request("$JS.API.STREAM.INFO."+r.stream, nil, nil).Data, &info))
+	return info.State.LastSeq
 }
