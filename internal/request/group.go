@@ -152,3 +152,7 @@ func (r *Seek) AddAddresses(texts []string, hint string) *errcode.Error {
 	}
 	return nil
 }
+
+// PreviewCountMark separates the two parts of a seek's preview: what identifies its group and topics, and the number of
+// records that it deletes.
+const PreviewCountMark = "."

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -52,7 +53,8 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, kin
 		return moves, fault
 	}
 	preview := seekPreview(g.meta.ID, wanted)
-	if r.Expect != "" && r.Expect != preview {
+	expected, deletions, _ := strings.Cut(r.Expect, request.PreviewCountMark)
+	if r.Expect != "" && expected != preview {
 		return moves, errcode.New(errcode.ExpectationFailed, "the preview was about another group or topic, which may have had the same name",
 			"nothing was changed; check a new preview")
 	}
@@ -63,8 +65,11 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, kin
 	for i := range plans {
 		moves.Moves = append(moves.Moves, plans[i].Move)
 	}
+	if fault := checkPreviewedDeletions(plans, deletions); fault != nil {
+		return moves, fault
+	}
 	if r.DryRun {
-		moves.Preview = preview
+		moves.Preview = fmt.Sprint(preview, request.PreviewCountMark, countDeletions(plans))
 		return moves, nil
 	}
 	if fault := checkDeletion(plans); fault != nil && !r.Force {

@@ -167,3 +167,19 @@ func TestSeekAppliesOnlyToThePreviewedGroupAndTopic(t *testing.T) {
 		f.expect("response", codeOf(f.seek(request.Seek{Expect: preview}, 2)), row.code)
 	})
 }
+
+func TestSeekDeletesNoMoreJobsThanItsPreviewHasCounted(t *testing.T) {
+	type row struct {
+		to   record.Offset
+		code errcode.Code
+	}
+	runRows(t, map[string]row{
+		"fewer":   {to: 1},
+		"as many": {to: 2},
+		"more":    {to: 4, code: errcode.ExpectationFailed},
+	}, func(f *fixture, row row) {
+		f.apply(finishAllBut(1, 3), makeWorkQueue)
+		preview := f.preview(request.Seek{}, 2).Preview
+		f.expect("response", codeOf(f.seek(request.Seek{Expect: preview, Force: true}, row.to)), row.code)
+	})
+}

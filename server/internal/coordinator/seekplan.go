@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strconv"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -173,12 +174,27 @@ func (p *seekPlan) countRecords(ctx context.Context, offsets group.Ranges, filte
 	return total
 }
 
-// checkDeletion refuses moves that delete records.
-func checkDeletion(plans []seekPlan) *errcode.Error {
-	var n int64
+func countDeletions(plans []seekPlan) (n int64) {
 	for i := range plans {
 		n += plans[i].Deletes
 	}
+	return n
+}
+
+// checkPreviewedDeletions refuses moves that delete more records than a dry run has counted. An empty count allows any number.
+func checkPreviewedDeletions(plans []seekPlan, count string) *errcode.Error {
+	n := countDeletions(plans)
+	previewed, _ := strconv.ParseInt(count, 10, 64) // another text allows no deletion
+	if count == "" || n <= previewed {
+		return nil
+	}
+	return errcode.New(errcode.ExpectationFailed, fmt.Sprintf("the seek would delete %s, but its preview has counted %d", words.Records(n), previewed),
+		"nothing was changed; check a new preview, or name its offsets")
+}
+
+// checkDeletion refuses moves that delete records.
+func checkDeletion(plans []seekPlan) *errcode.Error {
+	n := countDeletions(plans)
 	if n == 0 {
 		return nil
 	}

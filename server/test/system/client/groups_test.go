@@ -51,7 +51,7 @@ func TestGroupRequestsManageGroups(t *testing.T) {
 	if err := c.CreateGroup(ctx, "orders:mails", map[string]string{"share": "records", "ack": "explicit", "dead_letter": "failed"}); err != nil {
 		t.Error(err)
 	}
-	if done, err := c.RedriveGroup(ctx, "orders:mails", true); err != nil || *done != (trunkline.RedrivenGroup{Group: "orders:mails", DryRun: true}) {
+	if done, err := c.RedriveGroup(ctx, "orders:mails", true); err != nil || done.Group != "orders:mails" || !done.DryRun || done.Records != 0 {
 		t.Errorf("redriven %+v, %v", done, err)
 	}
 	if _, err := c.RestoreGroups(ctx); err == nil {

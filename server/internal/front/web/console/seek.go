@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/url"
 	"slices"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -98,7 +99,8 @@ func (v *visit) confirmSeek(g answer.GroupInfo, input url.Values, repeat request
 	case !form.Has("move"):
 		return errcode.New(errcode.BadArgs, "the form has no offsets", hint)
 	}
-	r := request.Seek{Name: g.Name, Expect: form.Get("expect"), Repeat: repeat, DryRun: true}
+	expect, _, _ := strings.Cut(form.Get("expect"), request.PreviewCountMark) // the offsets limit the deletions, also in a divided seek
+	r := request.Seek{Name: g.Name, Expect: expect, Repeat: repeat, DryRun: true}
 	if form.Has("forward") && repeat != request.RepeatAlways { // the group may have passed the offsets since the preview
 		r.Repeat = request.RepeatNever
 	}
