@@ -30,6 +30,7 @@ type StreamConsumer struct {
 	Owner       string          // dead letters need its rights; only for CreateConsumer and AlterConsumer
 	Inherited   bool            // it was created in an earlier term
 	StartsAtEnd bool            // the group skips the records that are older than its first member
+	HasStart    bool            // it has positions
 
 	group *Group
 }
@@ -160,7 +161,7 @@ func (g *Group) consumer() StreamConsumer {
 	t := g.env.topics.lookup(topic)
 	return StreamConsumer{
 		Topic: topic, Name: group.UnescapeQueue(name), Settings: g.set, Config: g.meta.Consumer, Inherited: g.inherited,
-		StartsAtEnd: t != nil && g.startsAtEndLocked(t), group: g,
+		StartsAtEnd: t != nil && g.startsAtEndLocked(t), HasStart: g.state.HasPositions(), group: g,
 	}
 }
 

@@ -272,6 +272,9 @@ func (s *Service) loadConsumers() {
 		}
 		for i := range all {
 			id := consumerID{all[i].Topic, all[i].Name}
+			if fault := s.completeStart(s.ctx, &all[i]); fault != nil {
+				s.log.Warn("a consumer has no start position", "stream", id.topic, "consumer", id.name, "err", fault.Description)
+			}
 			if s.isForgotten(&all[i]) {
 				if fault := s.removeConsumer(s.ctx, id); fault != nil {
 					s.log.Warn("a consumer without storage remains after a restart", "stream", id.topic, "consumer", id.name, "err", fault.Description)

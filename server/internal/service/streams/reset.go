@@ -90,3 +90,18 @@ func checkReset(ctx context.Context, t *broker.Topic, g *coordinator.StreamConsu
 	}
 	return faultOf(err)
 }
+
+// completeStart applies the delivery policy to a consumer that was stored without positions, as earlier releases did when
+// they refused its values.
+func (s *Service) completeStart(ctx context.Context, g *coordinator.StreamConsumer) *Fault {
+	t := s.broker.Topics().LookupFolded(g.Topic)
+	if g.HasStart || g.Config == nil || t == nil || t.Set.Mirror != "" {
+		return nil
+	}
+	config := storedOf(g).Config
+	start, fault := s.startOf(ctx, t, &config)
+	if fault != nil {
+		return fault
+	}
+	return faultOf(s.groups.ResetConsumer(ctx, g, start))
+}

@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 )
 
 func TestResetMovesAConsumerThatHasDeliveries(t *testing.T) {
@@ -74,4 +75,14 @@ func TestFenceRefusesResetAndUnpin(t *testing.T) {
 			t.Errorf("%s: %v", name, fault)
 		}
 	}
+}
+
+func TestConsumerWithoutPositionsStartsWhereItsPolicySays(t *testing.T) {
+	f := withStream(t, "", "abab")
+	f.must(f.putConsumer(f.local, "model", `"deliver_policy":"by_start_sequence","opt_start_seq":3`))
+	model, fault := f.s.consumer(t.Context(), consumerID{"S", "model"})
+	f.must(fault)
+	f.must(faultOf(f.s.groups.CreateConsumer(t.Context(), coordinator.StreamConsumer{Topic: "S", Name: "c", Settings: model.Settings, Config: model.Config}, nil)))
+	f.s.loadConsumers()
+	expect(t, "messages", f.consume("c", ""), "34")
 }

@@ -111,6 +111,8 @@ func (w *worker) startQueueConsumer() {
 		for r, err := range m.Records(w.t.Context()) {
 			if err == nil {
 				w.process(string(r.Value), func(context.Context) error { return r.AckSync(w.t.Context()) })
+			} else {
+				w.t.Logf("%s: %v", w.name, err)
 			}
 		}
 	})
