@@ -113,6 +113,9 @@ func (r *run) declareStream(declared map[string]object) {
 		subject = "STREAM.CREATE." + r.stream
 	}
 	config, change := r.vary(config, r.streamValues())
+	if declared[""]["sealed"] == true && strings.HasPrefix(change, "max_bytes=") && r.accepts[invalidConfigs] {
+		return
+	}
 	if r.declare(subject, change, config) {
 		declared[""] = config
 	}

@@ -22,6 +22,9 @@ func (r *run) restartWithConsumers() {
 		if len(c.due) > 0 && r.accepts[restarts] { // nats-server forgets a -NAK without a delay
 			return
 		}
+		if seq, ok := c.config["opt_start_seq"].(int); ok && uint64(seq) > r.lastSeq()+1 && r.accepts[restarts] {
+			return
+		}
 		if c.config["deliver_policy"] == "last_per_subject" && r.info(name).NumPending > 0 && r.accepts[restarts] {
 			return
 		}

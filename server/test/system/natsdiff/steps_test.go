@@ -265,6 +265,9 @@ func (r *run) createConsumer(name string) {
 	if config["deliver_policy"] == "last_per_subject" && r.config["retention"] == "interest" && r.accepts[removedMessages] {
 		config["deliver_policy"] = "last"
 	}
+	if config["deliver_policy"] == "last" && len(filter) == 0 && r.accepts[removedMessages] && r.isDeleted(r.lastSeq()) {
+		config["deliver_policy"] = "new"
+	}
 	if r.IntN(4) == 0 {
 		config["deliver_subject"] = fmt.Sprint("push.", r.stream, ".", len(r.history))
 		if r.removes { // after a removal has made room, nats-server may deliver before it has counted the new message
@@ -339,7 +342,7 @@ func (r *run) mayChangeFilter(name string) bool {
 	if r.accepts[changedFilter] && (r.config["retention"] == "workqueue" || position(r.sides[0]) != position(r.sides[1])) {
 		return false
 	}
-	if r.accepts[changedFilter] && r.consumers[name].config["deliver_subject"] != nil && r.info(name).Delivered.Stream < r.lastSequence() {
+	if r.accepts[changedFilter] && r.consumers[name].config["deliver_subject"] != nil && r.info(name).Delivered.Stream < r.lastSeq() {
 		return false // nats-server may have passed over the later messages, or not
 	}
 	if r.accepts[changedFilter] && r.isQueue() && r.consumers[name].config["ack_policy"] == "none" {
@@ -465,10 +468,4 @@ func (r *run) acknowledge(name string, c *consumer) {
 		c.due[d.seq] = true
 		c.expected = c.pushed + 1
 	}
-}
-
-func (r *run) lastSequence() uint64 {
-	var info nats.StreamInfo
-	r.sides[0].check(json.Unmarshal(r.sides[0].request("$JS.API.STREAM.INFO."+r.stream, nil, nil).Data, &info))
-	return info.State.LastSeq
 }
