@@ -13,6 +13,8 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 )
 
 // QueueRecord is a record that a QueueConsumer has received.
@@ -34,6 +36,8 @@ type QueueRecord struct {
 func (r *QueueRecord) Ack() error { return r.send("+ACK") }
 
 // AckSync acknowledges the record and returns when the server has stored that. It retries until ctx ends.
+// It returns a *ServerError with STALE_GENERATION if the server cannot tell that the delivery was of its record, as after
+// a restore or a failover. A record that still exists is then delivered again.
 func (r *QueueRecord) AckSync(ctx context.Context) error {
 	if needed, err := r.check(); !needed {
 		return err
@@ -90,10 +94,10 @@ type queueAcks struct {
 	inbox  string      // prefix of the subjects on which the server reports stored acknowledgements
 
 	mu     sync.Mutex
-	link   *link.Link               // guarded by mu; nil before the first
-	unsent []*queueAck              // guarded by mu; for the next connection. At most a few for each record in flight
-	syncs  map[string]chan struct{} // guarded by mu; AckSync calls by the subjects of their answers
-	count  int                      // guarded by mu; number of AckSync calls so far
+	link   *link.Link            // guarded by mu; nil before the first
+	unsent []*queueAck           // guarded by mu; for the next connection. At most a few for each record in flight
+	syncs  map[string]chan error // guarded by mu; AckSync calls by the subjects of their answers
+	count  int                   // guarded by mu; number of AckSync calls so far
 }
 
 // queueAck is an acknowledgement, or another report about a record.
@@ -113,7 +117,7 @@ const inProgress = "+WPI"
 const inboxSID = "2"
 
 func (q *queueAcks) init(report func(error)) {
-	q.report, q.inbox, q.syncs = report, "_INBOX."+rand.Text()+".", make(map[string]chan struct{})
+	q.report, q.inbox, q.syncs = report, "_INBOX."+rand.Text()+".", make(map[string]chan error)
 }
 
 // connect begins to use a new link, and sends what the last one has left.
@@ -187,7 +191,7 @@ const storedTimeout = 2 * time.Second
 func (q *queueAcks) sync(ctx context.Context, subject string) error {
 	q.mu.Lock()
 	q.count++
-	reply, stored := q.inbox+strconv.Itoa(q.count), make(chan struct{})
+	reply, stored := q.inbox+strconv.Itoa(q.count)+jetstream.RefusalSuffix, make(chan error, 1)
 	q.syncs[reply] = stored
 	q.mu.Unlock()
 	defer func() {
@@ -201,8 +205,8 @@ func (q *queueAcks) sync(ctx context.Context, subject string) error {
 		var retry <-chan time.Time
 		for again := false; !again; {
 			select {
-			case <-stored:
-				return nil
+			case err := <-stored:
+				return err
 			case <-ctx.Done():
 				return context.Cause(ctx)
 			case err := <-a.answered:
@@ -217,12 +221,16 @@ func (q *queueAcks) sync(ctx context.Context, subject string) error {
 	}
 }
 
-// stored ends the AckSync call whose answer has arrived on a subject.
-func (q *queueAcks) stored(subject string) {
+// stored ends the AckSync call whose answer has arrived on a subject. The payload is empty, or the reason for a refusal.
+func (q *queueAcks) stored(subject string, payload []byte) {
+	var err error
+	if len(payload) > 0 {
+		err = &ServerError{Code: errcode.StaleGeneration, Text: string(payload)}
+	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if c := q.syncs[subject]; c != nil {
 		delete(q.syncs, subject)
-		close(c)
+		c <- err
 	}
 }

@@ -409,7 +409,7 @@ func (l *queueLink) Message(f *line.Frame) error {
 	case f.Kind != line.FrameMsg && f.Kind != line.FrameHMsg:
 		return violation("an event of a consumer group that was not joined")
 	case string(f.SID) == inboxSID:
-		c.acks.stored(string(f.Subject))
+		c.acks.stored(string(f.Subject), f.Payload)
 		return nil
 	}
 	at, topic := l.building.address(f)

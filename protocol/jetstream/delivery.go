@@ -268,3 +268,7 @@ func parseDelay(text []byte) (time.Duration, error) {
 func CutNext(payload []byte) (request []byte, ok bool) {
 	return bytes.CutPrefix(payload, []byte("+NXT"))
 }
+
+// RefusalSuffix ends the reply subject of an acknowledgement whose client wants a reply also if it can never apply. That reply
+// has the reason as its payload. NATS's libraries would take it for a confirmation.
+const RefusalSuffix = "-or-refusal"

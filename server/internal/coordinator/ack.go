@@ -165,7 +165,7 @@ func (s *sender) applyAllLocked(a *Ack, records []deliveredRecord) {
 	isVoid := !isApplied && !isForeign && p != nil && s.isVoidLocked(p, a)
 	switch {
 	case a.Stored == nil:
-	case isForeign && s.group.set.Records.Explicit:
+	case isForeign && s.group.set.Records.Explicit, isVoid && a.Kind == jetstream.Acked:
 		a.Stored(errForeign)
 	case mayGiveUp && p.records.IsGivenUp(a.Of.Offset):
 		s.letters.awaitLocked(p, a)

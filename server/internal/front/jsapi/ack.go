@@ -40,8 +40,11 @@ func (s *API) ParseAck(ctx context.Context, c *service.Client, m *jetstream.Mess
 	if len(m.Reply) > 0 {
 		to := bytes.Clone(m.Reply)
 		a.Stored = func(err *errcode.Error) {
-			if err == nil { // otherwise the request times out, and the record may be delivered again
+			switch { // without a reply the request times out, and the record may be delivered again
+			case err == nil:
 				s.service.Reply(&live.Cache{}, &live.Message{Subject: to})
+			case err.Code == errcode.StaleGeneration && bytes.HasSuffix(to, []byte(jetstream.RefusalSuffix)):
+				s.service.Reply(&live.Cache{}, &live.Message{Subject: to, Payload: []byte(err.Text())})
 			}
 		}
 	}

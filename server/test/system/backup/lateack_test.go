@@ -36,6 +36,13 @@ func TestLateAcknowledgementAfterARestoreFinishesOnlyItsOwnJob(t *testing.T) {
 	if !strings.HasPrefix(line, "MSG _INBOX.b ") {
 		t.Fatalf("the acknowledgement of the lost job is confirmed: %s", line)
 	}
+	worker.Send("SUB _INBOX.c-or-refusal 3\r\nPUB " + lost + " _INBOX.c-or-refusal 4\r\n+ACK\r\n")
+	for line = worker.Read(); !strings.HasPrefix(line, "MSG"); {
+		line = worker.Read()
+	}
+	if reason := worker.Read(); !strings.Contains(reason, "its record was lost") {
+		t.Errorf("the refusal is %q", reason)
+	}
 	worker.Send(pull)
 	if _, job := message(worker); job != "new" {
 		t.Errorf("the next job is %q", job)
