@@ -177,7 +177,7 @@ func (n *Node) register(ctx context.Context, before metadata.SessionID) (_ metad
 	if err != nil {
 		return nil, entry, err
 	}
-	defer keepAlive(ctx, session)() // on a slow machine, the registration can outlast the session
+	defer keepAlive(ctx, session)()            // on a slow machine, the registration can outlast the session
 	if d, err := s.Describe(ctx); err == nil { // otherwise the configured time counts
 		n.mu.Lock()
 		n.granted = d.SessionTimeout
