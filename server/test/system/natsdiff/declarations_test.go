@@ -131,6 +131,10 @@ func (r *run) declareConsumer(name string, declared map[string]object) {
 		r.history = append(r.history, fmt.Sprint("begin with ", config))
 	}
 	config, change := r.vary(config, r.consumerValues())
+	lacksAcks := config["ack_policy"] == nil || config["ack_policy"] == "none"
+	if lacksAcks && config["deliver_subject"] != nil && declared[""]["consumer_limits"] != nil && r.accepts[pendingLimit] {
+		return
+	}
 	if r.declare("CONSUMER.CREATE."+r.stream+"."+name, change, object{"stream_name": r.stream, "config": config}) {
 		declared[name] = config
 	}
