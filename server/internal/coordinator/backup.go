@@ -46,6 +46,9 @@ func (c *Coordinator) export(g *Group) backup.Group {
 	}
 	state := recode[backup.State](e)
 	for i, p := range e.Positions {
+		for j, retry := range p.Tried {
+			state.Positions[i].Tried[j] = retry.Released(g.set.Records.DeliverMax)
+		}
 		if t := c.env.topics.lookup(p.Topic); t != nil && t.Meta.ID == p.TopicID {
 			a, _ := c.env.logs.assignment(t, p.Partition)
 			if end, isCut := a.Truncations().EndAfter(p.Epoch); isCut { // the group has not followed that election yet

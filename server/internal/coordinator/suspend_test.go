@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 )
 
@@ -74,6 +75,26 @@ func TestExportKeepsWhatLaterReportsNeed(t *testing.T) {
 		exported := f.c.export(f.group()).State.Positions[0]
 		f.expect("generation", exported.Moves, d.Generation)
 		f.expect("run", exported.Runs[0][0], d.Run)
+	})
+}
+
+func TestExportReleasesDeliveriesExceptForTheLastOnes(t *testing.T) {
+	type row struct {
+		settings string
+		want     group.Phase
+	}
+	runRows(t, map[string]row{
+		"unlimited": {"", group.PhaseWaiting},
+		"not last":  {"max_deliver=2", group.PhaseWaiting},
+		"last":      {"max_deliver=1", group.PhaseWorking},
+	}, func(f *fixture, row row) {
+		f.create(sharing+row.settings, "{}")
+		f.subscribe()
+		f.apply(stopCleanly)
+		tried := f.c.export(f.group()).State.Positions[0].Tried[0]
+		f.expect("deliveries", tried[1], 1)
+		f.expect("has a deadline", tried[2] != 0, row.want == group.PhaseWorking)
+		f.expect("phase", group.Phase(tried[4]), row.want)
 	})
 }
 

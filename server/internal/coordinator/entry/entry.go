@@ -133,6 +133,17 @@ func (e Retry) retry() group.Retry {
 	return r
 }
 
+// Released returns the state for another cluster, to which the worker may not follow. A record in flight is due there, unless
+// deliverMax permits no further delivery.
+func (e Retry) Released(deliverMax int) Retry {
+	isLast := deliverMax > 0 && int(e[1]) >= deliverMax
+	if group.Phase(e[4]) == group.PhaseWorking && !isLast {
+		e[2] = 0
+		e[4] = int64(group.PhaseWaiting)
+	}
+	return e
+}
+
 // AppendRanges appends the parts of ranges that are above a position.
 func AppendRanges(dst [][2]record.Offset, ranges group.Ranges, position record.Offset) [][2]record.Offset {
 	for _, r := range ranges {
