@@ -82,7 +82,8 @@ func TestConsumerWithoutPositionsStartsWhereItsPolicySays(t *testing.T) {
 	f.must(f.putConsumer(f.local, "model", `"deliver_policy":"by_start_sequence","opt_start_seq":3`))
 	model, fault := f.s.consumer(t.Context(), consumerID{"S", "model"})
 	f.must(fault)
-	f.must(faultOf(f.s.groups.CreateConsumer(t.Context(), coordinator.StreamConsumer{Topic: "S", Name: "c", Settings: model.Settings, Config: model.Config}, nil)))
+	refused := coordinator.StreamConsumer{Topic: "S", Name: "c", Settings: model.Settings, Config: model.Config}
+	f.must(faultOf(f.s.groups.CreateConsumer(t.Context(), refused, nil)))
 	f.s.loadConsumers()
 	expect(t, "messages", f.consume("c", ""), "34")
 }
