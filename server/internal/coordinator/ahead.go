@@ -74,7 +74,9 @@ func (s *sender) continueAhead(err *errcode.Error) {
 		}
 	}
 	for _, m := range s.consumers {
-		m.ready.Store(true) // a probe may have blocked it
+		if m.waiter != nil { // a probe may have blocked it
+			m.ready.Store(true)
+		}
 	}
 	s.signal()
 }

@@ -108,9 +108,6 @@ func (f *shareFetch) release() {
 // Send implements Receiver.
 func (ss *shareSession) Send(d *Delivery) SendResult {
 	f := ss.fetch
-	if f == nil {
-		return Full
-	}
 	s := d.sender
 	deliveries := d.part.records.Attempts(d.Offset) + 1
 	// As in Kafka, the last delivery comes alone. Otherwise a record that crashes workers would take its whole batch with it.
