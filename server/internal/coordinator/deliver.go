@@ -82,11 +82,17 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition, turns *tier.Tu
 			}
 		}
 		isPaused := begin.Before(s.api.pauseEnd) || begin.Before(p.pausedUntil) || g.env.isSuspended() // the group was unlocked
-		if isPaused || !s.sendLocked(p, from, now) {
+		if isPaused || p.isOvertakingLocked(from) || !s.sendLocked(p, from, now) {
 			from.HasWaited = from.Loaded
 			return
 		}
 	}
+}
+
+// isOvertakingLocked reports whether another record has become due for a redelivery while a source was reading.
+func (p *sharedPartition) isOvertakingLocked(from *groupreader.Reader) bool {
+	off, isDue := p.records.Again()
+	return isDue && off != from.Offset
 }
 
 // extendPauseLocked keeps a longer pause, which a -NAK may have begun during a read.

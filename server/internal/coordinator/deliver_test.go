@@ -64,6 +64,20 @@ func TestDeliverHandlesRecordThatWasReadButNotSent(t *testing.T) {
 	})
 }
 
+func TestDeliverPrefersARecordThatWasRefusedDuringARead(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.create(sharing+"max_ack_pending=2", "{}")
+		r := f.subscribe()
+		gate := make(chan struct{})
+		f.topic.records.locked(func() { f.topic.records.readGate = gate })
+		f.report(Ack{Of: r.delivery(1), Kind: jetstream.Refused})
+		f.report(Ack{Of: r.delivery(0), Kind: jetstream.Refused})
+		close(gate)
+		f.settle()
+		f.expect("delivered", r.got, offsets{0, 1, 0, 1})
+	})
+}
+
 func TestDeliverKeepsOnlyOpenRecordsAndSendsNoTrimmedCopy(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.create(sharing+"order=key", "")

@@ -30,6 +30,7 @@ type memoryLog struct {
 	start, end record.Offset
 	failure    error         // of appends
 	gate       chan struct{} // appends wait until it is closed; may be nil
+	readGate   chan struct{} // reads wait until it is closed; may be nil
 }
 
 func (l *memoryLog) locked(do func()) {
@@ -82,6 +83,11 @@ type memoryReader struct {
 }
 
 func (r *memoryReader) Next(_ context.Context, end record.Offset) (record.Batch, error) {
+	var gate chan struct{}
+	r.log.locked(func() { gate = r.log.readGate })
+	if gate != nil {
+		<-gate
+	}
 	r.log.mu.Lock()
 	defer r.log.mu.Unlock()
 	for _, b := range r.log.batches {
