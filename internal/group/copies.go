@@ -39,6 +39,13 @@ func (r *Records) Redrive(off record.Offset, key uint64, from Copy, deleted bool
 	return true
 }
 
+// IsRedrivenSince reports whether a redrive has begun the deliveries of a record anew after the delivery with a number.
+func (r *Records) IsRedrivenSince(off record.Offset, number uint64) bool {
+	_, isRedriven := r.copies[off]
+	o, _ := r.open.get(off)
+	return isRedriven && number < o.first
+}
+
 // SetCopy makes a record that is not done outlive its original.
 func (r *Records) SetCopy(off record.Offset, from Copy) {
 	if r.copies == nil {

@@ -201,10 +201,21 @@ func (s *sender) isOfThisTermLocked(d *jetstream.Delivery) bool {
 // acceptsLocked reports whether the kind of a report can apply. Other members than JetStream's clients lose their records
 // with the term, so only their +ACK counts afterwards.
 func (s *sender) acceptsLocked(p *sharedPartition, a *Ack) bool {
+	if a.Kind != jetstream.Acked && p.records.IsRedrivenSince(a.Of.Offset, s.numberOfLocked(&a.Of)) {
+		return false
+	}
 	if a.Kind == jetstream.Acked || a.Of.Run == p.runs.current {
 		return true
 	}
 	return s.api.name != "" && p.records.Attempts(a.Of.Offset) > 0 || p.records.IsResumed(a.Of.Offset)
+}
+
+// numberOfLocked returns the number of a delivery among those of this term, or 0 if an earlier term has made it.
+func (s *sender) numberOfLocked(d *jetstream.Delivery) uint64 {
+	if !s.isOfThisTermLocked(d) {
+		return 0
+	}
+	return d.Count + s.members.Deliveries() - s.replies.delivered
 }
 
 // isVoidLocked reports whether a report of an earlier term cannot apply to its unfinished record.

@@ -120,6 +120,33 @@ func TestRedriveDeliversEachLetterOfTheGroupOnce(t *testing.T) {
 	})
 }
 
+func TestRedrivenRecordIgnoresReportsAboutItsEarlierDeliveries(t *testing.T) {
+	type row struct {
+		consumer string
+		kind     jetstream.AckKind
+	}
+	runRows(t, map[string]row{
+		"-NAK":               {"", jetstream.Refused},
+		"+TERM":              {"", jetstream.Terminated},
+		"-NAK in JetStream":  {"{}", jetstream.Refused},
+		"+TERM in JetStream": {"{}", jetstream.Terminated},
+	}, func(f *fixture, row row) {
+		f.create(sharing+"max_deliver=1", row.consumer)
+		r := f.subscribe()
+		f.ack(r, 0, 1, 2, 3, 4)
+		s := f.group().sender
+		s.letters.redriven = deadletter.Ends{{TopicID: "letters", Next: 1}}
+		scan := deadletter.Scan{Letters: []deadletter.Letter{{At: group.Copy{TopicID: "letters"}, Source: onlyPartition, Offset: 4, ComparedWith: "1"}}}
+		run := redrive{sender: s, scan: &scan, result: new(answer.Redriven), taken: make(map[group.Position]bool)}
+		f.expect("response", f.await(run.apply), "")
+		f.expect("delivered", r.got, offsets{0, 1, 2, 3, 4, 4})
+		f.report(Ack{Of: r.delivery(4), Kind: row.kind})
+		f.expectStored("4")
+		f.report(Ack{Of: r.delivery(5), Kind: row.kind})
+		f.expectStored("5")
+	})
+}
+
 func TestRedriveKeepsInheritedLetterUntilItIsPermitted(t *testing.T) {
 	runRows(t, map[string]int{"refused once": 1, "refused twice": 2}, func(f *fixture, refusals int) {
 		f.createWithLetters(storedLetter{offset: 2, value: "of an earlier topic"})

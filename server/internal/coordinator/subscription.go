@@ -104,8 +104,8 @@ func (m *Consumer) Stop(seen *jetstream.Delivery) {
 	defer s.group.mu.Unlock()
 	if now := time.Now(); s.group.set.Records.Explicit && !m.left {
 		last := uint64(0)
-		if seen != nil && s.isOfThisTermLocked(seen) {
-			last = seen.Count + s.members.Deliveries() - s.replies.delivered
+		if seen != nil {
+			last = s.numberOfLocked(seen)
 		}
 		for _, p := range s.parts.list {
 			p.records.Recall(now, m.id, last)
