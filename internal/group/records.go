@@ -60,13 +60,13 @@ type openRecord struct {
 	isStored    bool // the stored state counts the delivery that is in flight
 	isPrepared  bool // the stored state counts the next delivery
 
-	consumer Consumer // that has it in flight; 0: none
+	consumer Consumer // member that has the record in flight; 0: none
 	attempts int      // deliveries so far
 	due      int64    // nanoseconds since the epoch; 0: never. Without pointers the map costs the garbage collector nothing
 	key      uint64   // 0: the record has no key
-	number   uint64   // of the delivery among those of the group
+	number   uint64   // rank of the newest delivery among those of the group
 	first    uint64   // number of its first delivery; 0: there was none since r was created
-	sequence int64    // of the delivery among those of the member
+	sequence int64    // rank of the newest delivery among those of the member
 }
 
 // Failure is a record that was given up.

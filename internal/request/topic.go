@@ -39,7 +39,7 @@ type (
 	TrimTopic struct {
 		Returns[address.Address]
 		To address.Address
-		ID string // that the topic must have; empty: any
+		ID string // id that the topic must have; empty: any
 	}
 	// CompactTopic starts the cleaner for a topic.
 	CompactTopic struct {

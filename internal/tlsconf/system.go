@@ -27,7 +27,7 @@ func trustNamedFiles() {
 	}
 	hasAny := add(os.Getenv("SSL_CERT_FILE"))
 	for _, dir := range filepath.SplitList(os.Getenv("SSL_CERT_DIR")) {
-		entries, _ := os.ReadDir(dir) // the same
+		entries, _ := os.ReadDir(dir) // an unreadable directory adds nothing
 		for _, e := range entries {
 			hasAny = add(filepath.Join(dir, e.Name())) || hasAny
 		}

@@ -9,7 +9,7 @@ import (
 // Bounds of the subjects that a topic records.
 const (
 	recordedMax      = 2000
-	recordedBytesMax = 128 << 10 // of all patterns, so that the topic fits into one value of the metadata store
+	recordedBytesMax = 128 << 10 // total size of the patterns, so that the topic fits into one value of the metadata store
 )
 
 // ParseRecorded splits the value of the topic setting "subjects" into its patterns. It returns false if a topic cannot

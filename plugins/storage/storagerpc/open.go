@@ -22,7 +22,7 @@ func (c *client) Open(ctx context.Context, r storage.OpenRequest) (storage.Opene
 	patience := c.deadlineOf(methodOpen)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	var reports atomic.Int64 // of progress
+	var reports atomic.Int64 // progress reports so far
 	timer := time.AfterFunc(patience, func() {
 		before := reports.Load()
 		c.disk.awaitSyncs(ctx)

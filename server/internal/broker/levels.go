@@ -24,11 +24,13 @@ const (
 	SecurityLevel = 4                      // users; brokers trust only each other
 	RemovalLevel  = datadir.FormatRemovals // records leave the middle of a log
 	KafkaLevel    = datadir.FormatKafka    // the state that only Kafka's clients cause
-	Level7        = datadir.Format7        // the state that docs/guides/upgrade.md lists
-	Level8        = datadir.Format8        // likewise
-	Level9        = datadir.Format9        // likewise
-	Level10       = datadir.Format10       // likewise
-	Level11       = datadir.Format11       // likewise
+
+	// docs/guides/upgrade.md lists the state that the later levels allow.
+	Level7  = datadir.Format7
+	Level8  = datadir.Format8
+	Level9  = datadir.Format9
+	Level10 = datadir.Format10
+	Level11 = datadir.Format11
 )
 
 // firstVersion returns the first release that supports a level. Errors name it, because operators install versions.

@@ -45,7 +45,7 @@ func (s *sender) saveLocked(done func(*errcode.Error)) {
 	s.positions.changed = true
 	e := entry.Entry{Lost: s.counts.lost, GivenUp: s.counts.givenUp, GivenUpAt: s.counts.givenUpAt, Delivered: s.sequenceLocked()}
 	weight := 0
-	var failure atomic.Pointer[errcode.Error] // of the entries before the last one
+	var failure atomic.Pointer[errcode.Error] // error of an entry before the last one
 	collect := func(err *errcode.Error) { failure.CompareAndSwap(nil, err) }
 	for _, p := range s.parts.list {
 		if !p.changed {

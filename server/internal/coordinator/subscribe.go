@@ -49,7 +49,7 @@ type Delivery struct {
 	Record     *record.Record
 	Reply      []byte // subject for the acknowledgement; empty: none is needed
 	Explicit   bool   // the client acknowledges the record
-	Number     uint64 // of this delivery in the group, as in Reply
+	Number     uint64 // rank of this delivery in the group, as in Reply
 	Generation int64  // as in Reply
 	// IsProbe asks a Waiter not to send the record, but to return whether it would, after the earlier probes since Begin.
 	IsProbe bool

@@ -27,7 +27,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
-// The administrator who sends all requests.
+// All requests are sent with these credentials of the administrator.
 const (
 	admin    = "root"
 	password = "a-long-password"

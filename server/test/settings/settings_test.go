@@ -89,7 +89,7 @@ func (s suite) run(t *testing.T) {
 func (r *run) trySetting(key string) {
 	trial := r.trials[key]
 	accepted := 0
-	name := "" // of a thing that has only the needed settings
+	name := "" // names a thing that has only the needed settings
 	for _, value := range trial.values {
 		settings := maps.Clone(trial.needs)
 		settings[key] = value

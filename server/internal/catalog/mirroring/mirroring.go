@@ -82,7 +82,7 @@ type State struct {
 	Differences []answer.PartitionDifference `json:"differences,omitempty"`
 }
 
-// Digests identify what was last applied to a copy.
+// Digests has the hashes of the configuration that the mirror last applied to a copy.
 type Digests struct {
 	// Config covers the source's settings and all other details, in the form that the copy has.
 	Config string `json:"config,omitempty"`

@@ -42,7 +42,7 @@ type State struct {
 	Retries    map[group.Partition]map[record.Offset]group.Retry // may include finished records, see Unfinished
 	Runs       map[LogID][]Run                                   // nil for a log: a release before 0.8.0 has stored its position
 	Copies     map[group.Partition]map[record.Offset]group.Copy
-	Ends       map[group.Partition]record.Offset // of logs in memory
+	Ends       map[group.Partition]record.Offset // end offsets of the logs in memory
 	Delays     map[LogID]time.Time
 	Epochs     map[LogID]record.Epoch
 	Hidden     map[LogID]group.Range

@@ -15,7 +15,7 @@ type Filter struct {
 	Text      string // empty: all records
 	Patterns  []string
 	IsChanged bool                   // the group has had another filter in this term
-	latest    []*subjectindex.Latest // by partition
+	latest    []*subjectindex.Latest // one index for each partition
 	index     *subjectindex.Set
 }
 

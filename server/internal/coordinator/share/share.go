@@ -28,7 +28,7 @@ const (
 
 // Origin identifies the deliveries of one partition in one term of a coordinator.
 type Origin struct {
-	Run   int64 `json:"run"`   // of the deliveries; see also Repeated
+	Run   int64 `json:"run"`   // run that has made the deliveries; see also Repeated
 	Stamp int64 `json:"stamp"` // changes when the offsets get another meaning for the group
 }
 

@@ -73,7 +73,7 @@ type consumerGroup struct {
 	Group string `json:"raft_group"`
 }
 
-// nameGroups gives the stream and its consumers the names of Raft groups, by which the nats tool tells them apart. Each
+// nameGroups sets the Raft group names of the stream and its consumers, because the nats tool uses them as keys. Each
 // name is the same on all brokers, and has none of the characters at which the tool splits its keys.
 func (d *streamDetail) nameGroups() {
 	name := func(kind, path string) string { return fmt.Sprintf("%s-%.8x", kind, sha256.Sum256([]byte(path))) }

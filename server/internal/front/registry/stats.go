@@ -34,7 +34,7 @@ type ConnStats struct {
 	Name, Lang        string // from CONNECT
 	ClientVersion     string
 	Start, LastActive time.Time
-	LastDelivery      time.Time // of a message to the client; zero if it is unknown
+	LastDelivery      time.Time // time of the newest message to the client; zero if it is unknown
 	Subscriptions     int
 	ListSubscriptions func() []Subscription // nil: the protocol has none
 	Pending           int                   // bytes that wait to be sent

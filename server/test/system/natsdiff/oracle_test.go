@@ -24,7 +24,7 @@ func (r *run) skipIfOracleIsWrong() {
 func (r *run) findContradiction(s *side) string {
 	var stream nats.StreamInfo
 	s.decode("STREAM.INFO."+r.stream, &stream)
-	subjects := make(map[uint64]string) // of the stored messages
+	subjects := make(map[uint64]string) // subject of each stored message
 	first := stream.State.LastSeq + 1
 	for seq := stream.State.LastSeq; seq > 0; seq-- {
 		var found struct{ Message *struct{ Subject string } }

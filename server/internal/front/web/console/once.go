@@ -74,7 +74,7 @@ type responses struct {
 	mu    sync.Mutex
 	byKey map[formKey]*response // includes the actions in progress
 	kept  []*response           // oldest first
-	bytes int                   // of kept
+	bytes int                   // total size of the kept responses
 }
 
 // serve calls act unless the same form was sent before, and then writes the response of the first call. A browser cancels
