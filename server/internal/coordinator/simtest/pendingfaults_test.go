@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // Kafka Streams deletes records as soon as its commit is acknowledged, which can be before the group has received the
@@ -67,13 +68,17 @@ func TestGroupRestoreAbortsOpenTransactions(t *testing.T) {
 	})
 }
 
+// startWithTwoReplicas starts three brokers. Two of them have the topic jobs, whose leader also accepts records alone.
+func startWithTwoReplicas(t *testing.T) (c *testcluster.Cluster, leader, follower *testcluster.Broker) {
+	c = sim.Start(t, scenario.Options(3))
+	c.CreateTopic("jobs", "partitions=1 replicas=2 min.insync=1")
+	placed := c.WaitInSync("jobs")[0]
+	return c, c.Broker(placed.Leader), c.Broker(placed.Replicas[0] + placed.Replicas[1] - placed.Leader)
+}
+
 func TestPendingPositionFollowsAnUncleanElection(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
-		c := sim.Start(t, scenario.Options(3))
-		c.CreateTopic("jobs", "partitions=1 replicas=2 min.insync=1")
-		placed := c.WaitInSync("jobs")[0]
-		leader := c.Broker(placed.Leader)
-		follower := c.Broker(placed.Replicas[0] + placed.Replicas[1] - placed.Leader)
+		c, leader, follower := startWithTwoReplicas(t)
 		s := &stage{t, c, leader}
 		s.send(2)
 		s.ask("GROUP CREATE g", "+OK")

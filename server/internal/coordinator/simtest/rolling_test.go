@@ -106,11 +106,7 @@ func TestRollingRestartRepeatsNoJetStreamJob(t *testing.T) {
 
 func TestLateAcknowledgementAfterAnUncleanElectionFinishesNoNewJob(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
-		c := sim.Start(t, scenario.Options(3))
-		c.CreateTopic("jobs", "partitions=1 replicas=2 min.insync=1")
-		placed := c.WaitInSync("jobs")[0]
-		leader := c.Broker(placed.Leader)
-		follower := c.Broker(placed.Replicas[0] + placed.Replicas[1] - placed.Leader)
+		c, leader, follower := startWithTwoReplicas(t)
 		scenario.API(t, leader, "CONSUMER.CREATE.jobs.c", `{"stream_name":"jobs","config":{"durable_name":"c","ack_policy":"all"}}`)
 		c.WaitReplicated()
 		follower.Stop()
