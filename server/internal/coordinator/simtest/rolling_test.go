@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // steadyWorker takes one job after another, and acknowledges each a little later without waiting for a reply.
@@ -102,6 +103,42 @@ func TestRollingRestartRepeatsNoJetStreamJob(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A broker that is cut off from the metadata store keeps sending acknowledgements to the former coordinator.
+func TestStoppingCoordinatorLosesNoAcknowledgementOfAnUninformedBroker(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		const jobs = 1000
+		c := sim.Start(t, scenario.Options(3))
+		_, stream := scenario.CreateStream(t, c.Brokers[0], jetstream.StreamConfig{Name: "JOBS", Subjects: []string{"jobs"}, Replicas: 3})
+		consumer := scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{Durable: "workers", AckWait: time.Hour})
+		scenario.PublishNumbers(t, scenario.DialNATS(t, c.Brokers[0]), "jobs", 0, jobs)
+		batch, err := consumer.Fetch(jobs)
+		scenario.Must(t, err)
+		var replies []string
+		for m := range batch.Messages() {
+			replies = append(replies, m.Reply())
+		}
+		c.WaitReplicated()
+		stopping := scenario.Coordinator(t, c.Brokers, "JOBS:workers")
+		uninformed := c.Others(stopping)[0]
+		nc := scenario.DialNATS(t, uninformed)
+		c.Cut(uninformed.ID, testcluster.ZooKeeper)
+		var worker sync.WaitGroup
+		worker.Go(func() {
+			for _, reply := range replies {
+				<-time.After(200 * time.Microsecond) // some arrive during each step of the stop
+				if err := nc.Publish(reply, []byte("+ACK")); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+		stopping.Stop()
+		worker.Wait()
+		c.Heal()
+		_, consumer = scenario.Reopen(t, uninformed, "JOBS", "workers")
+		harness.Eventually(t, "all jobs are finished", func() bool { return scenario.ConsumerInfo(t, consumer).AckFloor.Stream == jobs })
+	})
 }
 
 func TestLateAcknowledgementAfterAnUncleanElectionFinishesNoNewJob(t *testing.T) {
