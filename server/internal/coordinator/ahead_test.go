@@ -89,3 +89,13 @@ func TestLoweredLimitGivesUpARecordThatWaits(t *testing.T) {
 		f.expectStored("1")
 	})
 }
+
+func TestStoredLastDeliveryIsNotOfferedToAShareSessionWithoutAFetch(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.create(sharing+"max_deliver=1", "{}")
+		idle := f.shareSession("a")
+		f.expect("first fetch", idle.call(1), "0#1")
+		f.expect("delivered", f.subscribeWithRoom(2).got, offsets{1, 2})
+		f.expect("next fetch", idle.call(1), "3#1")
+	})
+}
