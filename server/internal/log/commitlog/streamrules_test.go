@@ -2,10 +2,12 @@ package commitlog
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -218,4 +220,61 @@ func TestLateConfirmationDoesNotCountForALaterRemoval(t *testing.T) {
 		close(ask(AskRecord))
 		close(removing)
 	})
+}
+
+func TestMarkerThatWasNotedBeforeARestartIsWrittenOnce(t *testing.T) {
+	for name, row := range map[string]struct {
+		isMissing bool
+		next      string // the subject of a message that follows the note
+		want      string // the subjects in the log
+	}{
+		"written and expired":         {false, "", "t.a t.a"},
+		"written before a message":    {false, "t.b", "t.a t.a t.b"},
+		"missing":                     {true, "", "t.a t.a"},
+		"missing before a message":    {true, "t.b", "t.a t.b t.a"},
+		"needless after a new record": {true, "t.a", "t.a t.a"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				rules := limits.Rules{MarkerTTL: time.Minute, Allowed: jetstream.Allowed{TTLs: true}}
+				s := openLimited(t, rules)
+				s.publishWith("t.a", jetstream.TTLHeader, "1m")
+				if row.isMissing {
+					s.log.mu.Lock()
+					s.log.fail, s.log.lost = &logio.FullError{Err: storage.ErrFull}, true
+					s.log.mu.Unlock()
+				}
+				<-time.After(time.Minute + roundRetry/2) // the expiry is stored with the note, and the marker has had one attempt
+				if row.next != "" {
+					s.publishWith(row.next, "Plain", "")
+				}
+				for range 2 {
+					s.close()
+					<-time.After(time.Hour)
+					s.open(rules)
+					if got := s.subjects(); got != row.want {
+						t.Errorf("the log has %q, want %q", got, row.want)
+					}
+				}
+			})
+		})
+	}
+}
+
+// subjects lists the subjects of all records that were ever written.
+func (s *limited) subjects() string {
+	s.log.mu.Lock()
+	defer s.log.mu.Unlock()
+	var all []string
+	var scanner recordScanner
+	for _, b := range s.log.batches {
+		_, err := scanner.each(b, func(_ record.Offset, r *record.Record) bool {
+			all = append(all, string(jetstream.Subject(r, "t")))
+			return true
+		})
+		if err != nil {
+			s.t.Fatal(err)
+		}
+	}
+	return strings.Join(all, " ")
 }
