@@ -140,3 +140,34 @@ func TestStoreThatNeverOpensPartitionIsKilledOnce(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// slowTrims is a plugin whose trims outlast the context of their caller.
+type slowTrims struct {
+	storage.Plugin
+	giveUp context.CancelFunc
+}
+
+func (s slowTrims) Trim(ctx context.Context, r storage.TrimRequest) (storage.Trimmed, error) {
+	s.giveUp()
+	if ctx.Err() != nil {
+		return storage.Trimmed{}, storage.ErrNoAnswer
+	}
+	return s.Plugin.Trim(ctx, r)
+}
+
+func TestCallerThatGivesUpATrimDoesNotEndThePlugin(t *testing.T) {
+	m := newMachine(t, newFakeStore())
+	ctx, giveUp := context.WithCancel(t.Context())
+	defer giveUp()
+	m.dir.Detach()
+	plugin := &logdir.Plugin{Store: slowTrims{m.server, giveUp}, Kill: func(why error) { t.Errorf("killed: %v", why) }}
+	if err := m.dir.Attach(t.Context(), plugin); err != nil {
+		t.Fatal(err)
+	}
+	l := m.open(0)
+	put(t, l, "a")
+	put(t, l, "b")
+	if start, err := l.Trim(ctx, 1); err != nil || start != 1 {
+		t.Errorf("trim: %d, %v", start, err)
+	}
+}
