@@ -4,6 +4,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/host"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 )
 
 func TestSlowVoterLengthensTimeLimitsForAWhile(t *testing.T) {
@@ -21,5 +24,28 @@ func TestSlowVoterLengthensTimeLimitsForAWhile(t *testing.T) {
 		want(8 * time.Second)
 		<-time.After(slowVoterTime)
 		want(2 * time.Second)
+	})
+}
+
+// notingLauncher keeps the description of the last plugin, and starts nothing.
+type notingLauncher struct {
+	launch.Launcher
+	spec launch.Spec
+}
+
+func (l *notingLauncher) Supervise(spec launch.Spec, _ host.Options) launch.Supervisor {
+	l.spec = spec
+	return nil
+}
+
+func TestSlowVoterLengthensTheCallsOfTheMetadataPlugin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := new(notingLauncher)
+		p := Pool{opt: Options{Launcher: l, Metadata: Metadata{Name: "quorum", Config: []byte("{}")}}}
+		p.newMetadataSupervisor()
+		p.NoteSlowVoter()
+		if l.spec.Stretch == nil || l.spec.Stretch(time.Second) != slowVoterFactor*time.Second {
+			t.Error("the plugin keeps its usual time limit")
+		}
 	})
 }
