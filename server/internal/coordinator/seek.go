@@ -52,10 +52,10 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, kin
 	if fault != nil {
 		return moves, fault
 	}
-	preview := seekPreview(g.meta.ID, wanted)
+	preview := g.seekPreview(wanted)
 	expected, deletions, _ := strings.Cut(r.Expect, request.PreviewCountMark)
 	if r.Expect != "" && expected != preview {
-		return moves, errcode.New(errcode.ExpectationFailed, "the preview was about another group or topic, which may have had the same name",
+		return moves, errcode.New(errcode.ExpectationFailed, "the group, its filter or a topic has been replaced since the preview",
 			"nothing was changed; check a new preview")
 	}
 	plans, fault := g.planSeek(ctx, wanted, r, kind)

@@ -157,9 +157,10 @@ func TestSeekAppliesOnlyToThePreviewedGroupAndTopic(t *testing.T) {
 		createSharing(f)
 	}
 	runRows(t, map[string]row{
-		"unchanged": {},
-		"new topic": {recreateTopic, errcode.ExpectationFailed},
-		"new group": {recreateGroup, errcode.ExpectationFailed},
+		"unchanged":  {},
+		"new topic":  {recreateTopic, errcode.ExpectationFailed},
+		"new group":  {recreateGroup, errcode.ExpectationFailed},
+		"new filter": {alterTo("filter=t.odd"), errcode.ExpectationFailed},
 	}, func(f *fixture, row row) {
 		f.apply(createSharing)
 		preview := f.preview(request.Seek{}, 2).Preview

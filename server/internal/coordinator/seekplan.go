@@ -202,14 +202,14 @@ func checkDeletion(plans []seekPlan) *errcode.Error {
 		"to accept that loss, add force=true")
 }
 
-// seekPreview returns a text that identifies a group and the topics of a seek, in whatever order they are named.
-func seekPreview(groupID string, to []group.StoredPosition) string {
-	ids := []string{groupID}
+// seekPreview returns a text that identifies the group, its filter and the topics of a seek, in whatever order they are named.
+func (g *Group) seekPreview(to []group.StoredPosition) string {
+	ids := []string{g.meta.ID}
 	for _, p := range to {
 		ids = append(ids, p.TopicID)
 	}
 	slices.Sort(ids)
-	return previewDigest(slices.Compact(ids))
+	return previewDigest(slices.Compact(ids), g.patterns())
 }
 
 // previewDigest returns a short hash of what a dry run has shown.
