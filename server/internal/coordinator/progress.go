@@ -43,6 +43,7 @@ func (s *sender) saveLocked(done func(*errcode.Error)) {
 		return
 	}
 	s.positions.changed = true
+	s.saving.sequence = s.replies.delivered
 	e := entry.Entry{Lost: s.counts.lost, GivenUp: s.counts.givenUp, GivenUpAt: s.counts.givenUpAt, Delivered: s.sequenceLocked()}
 	weight := 0
 	var failure atomic.Pointer[errcode.Error] // error of an entry before the last one
@@ -168,6 +169,7 @@ func (s *sender) completeLocked(e *entry.Position) {
 // restore sets the progress to a stored one.
 func (s *sender) restore(positions []group.StoredPosition, from *entry.State) {
 	s.replies.delivered = max(s.replies.delivered, from.Delivered)
+	s.saving.sequence = s.replies.delivered
 	s.counts.lost = from.Lost
 	s.counts.givenUp = from.GivenUp
 	s.counts.givenUpAt = from.GivenUpAt

@@ -49,10 +49,11 @@ type sender struct {
 
 // saving is the state of storing the progress, see progress.go.
 type saving struct {
-	failed  atomic.Bool            // changes were not stored
-	due     time.Time              // when changes are stored; zero: there are none
-	waiting []func(*errcode.Error) // for the next changes to be stored
-	ahead   storingAhead
+	failed   atomic.Bool            // changes were not stored
+	due      time.Time              // when changes are stored; zero: there are none
+	waiting  []func(*errcode.Error) // for the next changes to be stored
+	ahead    storingAhead
+	sequence uint64 // value of replies.delivered in the newest entry
 }
 
 // replies is what deliveries and their reply subjects are made of, see subjectLocked.

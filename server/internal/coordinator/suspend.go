@@ -56,6 +56,7 @@ func (c *Coordinator) SaveDeliveries() {
 
 func (s *sender) saveInFlightLocked(done func(*errcode.Error)) (isSaving bool) {
 	now := time.Now()
+	isSaving = s.api.name != "" && s.saving.sequence != s.replies.delivered
 	for _, p := range s.parts.list {
 		s.withdrawLocked(p, now)
 		if !p.isOrdered() {

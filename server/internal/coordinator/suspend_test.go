@@ -152,6 +152,16 @@ func TestOtherMembersGetTheirRecordsAgainAfterAPlannedStop(t *testing.T) {
 	})
 }
 
+func TestConsumerSequenceOutlastsAPlannedStop(t *testing.T) {
+	runRows(t, map[string]string{"last deliveries": "max_deliver=1", "other deliveries": ""}, func(f *fixture, settings string) {
+		f.create(sharing+settings, "{}")
+		f.subscribe()
+		f.apply(stopCleanly)
+		progress, _ := f.group().readProgress()
+		f.expect("consumer sequence", progress.Delivered.Consumer, 5)
+	})
+}
+
 func TestSuspendedGroupWaitsUntilItIsResumed(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.create(sharing, "{}")
