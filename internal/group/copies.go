@@ -39,7 +39,7 @@ func (r *Records) Redrive(off record.Offset, key uint64, from Copy, deleted bool
 	return true
 }
 
-// IsRedrivenSince reports whether a redrive has begun the deliveries of a record anew after the delivery with a number.
+// IsRedrivenSince reports whether a redrive has restarted the deliveries of a record after the delivery with a number.
 func (r *Records) IsRedrivenSince(off record.Offset, number uint64) bool {
 	_, isRedriven := r.copies[off]
 	o, _ := r.open.get(off)
