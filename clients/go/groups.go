@@ -91,7 +91,7 @@ func (c *Client) changeGroup(ctx context.Context, verb, name string, settings ma
 // DeleteGroup deletes a consumer group and its positions. It returns ErrGroupActive if the group has members, unless
 // force is true: then their membership ends. It returns ErrNotFound if the group does not exist, unless the request was
 // repeated after a lost connection. Stop the group's consumers first: a GroupConsumer that still runs joins again,
-// which creates the group.
+// which creates the group. A group with unfinished messages in an interest stream also needs force.
 func (c *Client) DeleteGroup(ctx context.Context, name string, force bool) error {
 	if err := checkField("group name", name); err != nil {
 		return err

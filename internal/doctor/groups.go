@@ -68,7 +68,8 @@ func (d *Report) groups(ctx context.Context) {
 		name := g.Name
 		g.Name = group.Display(name)
 		if g.Damage != "" {
-			d.Fail("groups", "note its offsets with trunkline group lag "+g.Name+", delete it with trunkline group rm "+g.Name+", and create it again",
+			fix := "note its offsets with trunkline group lag " + g.Name + ", delete it with trunkline group rm " + g.Name + ", and create it again"
+			d.Fail("groups", fix+"; on an interest stream, first create a consumer with another name, which keeps the messages",
 				"%s is not served, because its stored settings cannot be read: %s", g.Name, g.Damage)
 			continue
 		}

@@ -41,6 +41,8 @@ type GroupInfo struct {
 	Records    *RecordsInfo `json:"records,omitempty"` // nil if the members share partitions
 	Kafka      *KafkaInfo   `json:"kafka,omitempty"`   // nil unless members use Kafka's protocol
 	MemberList []MemberInfo `json:"member_list"`
+	// Held is the part of the lag that is in interest streams. These records are deleted with the group, unless another needs them.
+	Held int64 `json:"held,omitempty"`
 }
 
 // KafkaInfo describes a group whose members use Kafka's protocol.

@@ -12,7 +12,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
-// Delete deletes a group with its positions. With members or pending changes it needs force, and ends these.
+// Delete deletes a group with its positions. It needs force if records could be deleted with it, and to end its members
+// and pending changes.
 func (c *Coordinator) Delete(ctx context.Context, name string, force bool) *errcode.Error {
 	g, fault := c.groups.find(ctx, name)
 	if fault != nil {
@@ -23,6 +24,11 @@ func (c *Coordinator) Delete(ctx context.Context, name string, force bool) *errc
 		return fault
 	}
 	defer done()
+	if !force {
+		if fault := g.checkNothingHeld(ctx, g.topicsRead(), adviceForceDeletion); fault != nil {
+			return fault
+		}
+	}
 	return g.delete(ctx, func() bool { return !force && g.isInUseLocked() })
 }
 

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
@@ -28,6 +29,41 @@ func TestDeleteKeepsGroupThatIsInUse(t *testing.T) {
 		f.expect("response", codeOf(f.c.Delete(f.Context(), groupName, row.force)), row.want)
 		f.expect("exists", f.group() != nil, row.want != "")
 		f.expect("usable", g.checkUsableLocked() == nil, row.want != "")
+	})
+}
+
+func TestDeletionNeedsForceWhileAnInterestStreamKeepsRecordsForTheGroup(t *testing.T) {
+	type row struct {
+		before func(*fixture)
+		delete func(*fixture) *errcode.Error
+		held   int
+		want   errcode.Code
+	}
+	plain := func(f *fixture) *errcode.Error { return f.c.Delete(f.Context(), groupName, false) }
+	forced := func(f *fixture) *errcode.Error { return f.c.Delete(f.Context(), groupName, true) }
+	offsets := func(f *fixture) *errcode.Error { return f.c.DeletePositions(f.Context(), groupName, "t") }
+	kafkaOffsets := func(f *fixture) *errcode.Error {
+		_, _, fault := f.c.DeleteKafkaPositions(f.Context(), groupName, []group.Partition{onlyPartition})
+		return fault
+	}
+	runRows(t, map[string]row{
+		"unfinished records": {nothing, plain, 4, errcode.BadArgs},
+		"forced":             {nothing, forced, 4, ""},
+		"finished records":   {seekTo(5), plain, 0, ""},
+		"work queue":         {makeWorkQueue, plain, 0, ""},
+		"offline partition":  {takeOffline, plain, 0, errcode.StorageUnavailable},
+		"offsets":            {nothing, offsets, 4, errcode.BadArgs},
+		"offsets from Kafka": {nothing, kafkaOffsets, 4, errcode.BadArgs},
+	}, func(f *fixture, row row) {
+		f.apply(commitAt(1), row.before)
+		if f.topic.Meta.Stream == nil {
+			f.topic.Meta.Stream = []byte(`{"config":{"retention":"interest"}}`)
+		}
+		info, fault := f.c.Info(f.Context(), groupName)
+		f.must(fault)
+		f.expect("held records", info.Held, row.held)
+		f.expect("response", codeOf(row.delete(f)), row.want)
+		f.expect("exists", f.group() != nil, row.want != "")
 	})
 }
 

@@ -16,6 +16,9 @@ import (
 func (c *Coordinator) DeletePositions(ctx context.Context, name, topic string) *errcode.Error {
 	g, fault := c.groups.find(ctx, name)
 	if fault == nil {
+		fault = g.checkNothingHeld(ctx, []string{topic}, adviceSkipFirst)
+	}
+	if fault == nil {
 		fault = c.env.readersChange(ctx, nil, topic)
 	}
 	if fault != nil {

@@ -128,6 +128,13 @@ func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string,
 	all []group.Partition) (kept map[string]bool, code classicgroup.Code, _ *errcode.Error) {
 	g, err := c.groups.find(ctx, name)
 	if err == nil {
+		topics := make([]string, len(all))
+		for i, p := range all {
+			topics[i] = p.Topic
+		}
+		err = g.checkNothingHeld(ctx, topics, adviceSkipFirst)
+	}
+	if err == nil {
 		err = c.env.readersChange(ctx, nil, g.topicsRead()...)
 	}
 	if err != nil {

@@ -24,9 +24,10 @@ func (cs *commands) removeGroupCommand() *cobra.Command {
 		SuggestFor: []string{"delete", "remove"}, Example: "  trunkline group rm billing --dry-run",
 	}
 	f.Declare(cmd)
-	cmd.Flags().BoolVar(&force, "force", false, "delete the group even if it has members or a bridge uses it")
+	cmd.Flags().BoolVar(&force, "force", false, "delete the group even if it has members or unfinished messages in an interest stream, or a bridge uses it")
 	cmd.Flags().StringVar(&topic, "topic", "", "delete only the committed offsets in a `TOPIC` that the group does not read any more")
-	cmd.Long = "Delete a group and its committed offsets, permanently. No records are deleted. " + shell.AsksHelp
+	cmd.Long = "Delete a group and its committed offsets, permanently. No records are deleted, except that an interest stream " +
+		"deletes the messages that only this group needs. " + shell.AsksHelp
 	cmd.RunE = cs.withGroup(func(ctx context.Context, c *trunkline.Client, args []string) error {
 		if err := cs.checkBridgeGroup(ctx, c, args[0], force || f.DryRun); err != nil {
 			return err
@@ -121,6 +122,7 @@ type groupLossJSON struct {
 	Members    int    `json:"members"`
 	Partitions int    `json:"partitions"` // whose positions would be lost
 	Lag        int64  `json:"lag"`
+	Held       int64  `json:"held,omitempty"` // records that interest streams may delete with the group
 }
 
 // dryDeleteGroup prints what a group has, without deleting it.
@@ -130,10 +132,13 @@ func (cs *commands) dryDeleteGroup(ctx context.Context, c *trunkline.Client, nam
 		return err
 	}
 	if cs.shell.JSON {
-		err = cs.shell.PrintJSON(groupLossJSON{true, g.Name, g.Members, g.Partitions, g.Lag})
+		err = cs.shell.PrintJSON(groupLossJSON{true, g.Name, g.Members, g.Partitions, g.Lag, g.Held})
 	} else {
 		_, err = fmt.Fprintf(cs.shell.Out, "%s would be deleted; members: %d, committed offsets that would be lost: %d, lag: %s\n",
 			name, g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions))
+	}
+	if g.Held > 0 {
+		cs.shell.Note("trunkline: an interest stream would delete up to %s that this group has not finished, which needs --force", words.Records(g.Held))
 	}
 	cs.noteActive(g, force)
 	return err

@@ -48,7 +48,8 @@ func TestStreamKeepsTheRecordsOfAGroupAtAnotherBroker(t *testing.T) {
 		scenario.AwaitAnswer(t, at, "COMMITTED "+slow, `"offset":1`)
 		scenario.AwaitAnswer(t, at, "SEND JOBS x", "+OK")
 		wantFirst(2)
-		scenario.AwaitAnswer(t, at, "GROUP DELETE "+slow, "+OK")
+		scenario.AwaitAnswer(t, at, "GROUP DELETE "+slow, "-ERR BAD_ARGS")
+		scenario.AwaitAnswer(t, at, "GROUP DELETE "+slow+" force=true", "+OK")
 		scenario.AwaitAnswer(t, at, "TOPIC INFO JOBS", `"log_start":3,`)
 	})
 }

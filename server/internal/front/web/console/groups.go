@@ -161,11 +161,8 @@ func (v *visit) deleteGroup(g answer.GroupInfo) *errcode.Error {
 			return v.finish(nil, "/groups?done=delete-group")
 		}
 	}
-	topic, isQueue := queuePattern(g)
-	return v.show(data{
-		"Err": err, "IsInUse": g.Members > 0 || err != nil && err.Code == errcode.GroupActive, "Bridge": v.bridgeOf(g.Name),
-		"HoldsMessages": isQueue && v.client.SettingsOf(topic).Stream.Config.Retention == "interest",
-	})
+	isInUse := g.Members > 0 || g.Held > 0 || err != nil && err.Code == errcode.GroupActive
+	return v.show(data{"Err": err, "IsInUse": isInUse, "Bridge": v.bridgeOf(g.Name)})
 }
 
 // bridgeOf returns the bridge that exports with a group, or "" if the user can see no such bridge.
