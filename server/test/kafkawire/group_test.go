@@ -20,6 +20,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 // fillTopic writes n records to each partition of a topic.
@@ -263,6 +264,18 @@ func TestAllVersionsOfAMembership(t *testing.T) {
 			expectCode(t, "delete again", c.Ask(remove), kerr.GroupIDNotFound)
 		})
 	}
+}
+
+func TestGroupWithUnfinishedMessagesOfAnInterestStreamIsNotDeleted(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	scenario.DeclareStream(t, s, "CREATE", "orders", `"retention":"interest"`)
+	expectCode(t, "commit", ask(t, s.Kafka, commitRequest("g", 0, "")), nil)
+	fillTopic(t, s.Kafka, "orders", 1, 5)
+	remove := &kmsg.DeleteGroupsRequest{Version: 2, Groups: []string{"g"}}
+	expectCode(t, "delete with a lag", ask(t, s.Kafka, remove), kerr.InvalidRequest)
+	expectCode(t, "commit", ask(t, s.Kafka, commitRequest("g", 5, "")), nil)
+	expectCode(t, "delete", ask(t, s.Kafka, remove), nil)
 }
 
 func TestPositionsFollowKafkasRules(t *testing.T) {

@@ -21,6 +21,7 @@ var groupCodes = map[errcode.Code]*kerr.Error{
 	errcode.NotAllowed:       kerr.GroupAuthorizationFailed,
 	errcode.NotAuthenticated: kerr.GroupAuthorizationFailed,
 	errcode.BadName:          kerr.InvalidGroupID,
+	errcode.BadArgs:          kerr.InvalidRequest,
 	errcode.GroupActive:      kerr.NonEmptyGroup,
 	errcode.TooLarge:         kerr.InvalidCommitOffsetSize,
 	errcode.ShuttingDown:     kerr.NotCoordinator,
@@ -43,7 +44,7 @@ func (c *conn) groupCode(outcome classicgroup.Code, err *errcode.Error, unknown 
 		return kerr.CoordinatorLoadInProgress.Code
 	}
 	known := groupCodes[err.Code]
-	if known == nil || known == kerr.UnsupportedVersion { // the responses have no text
+	if known == nil || known == kerr.UnsupportedVersion || known == kerr.InvalidRequest { // the responses have no text
 		c.logGroupFailure(err)
 	}
 	return cmp.Or(known, kerr.CoordinatorNotAvailable).Code
