@@ -69,7 +69,7 @@ func (d *Report) groups(ctx context.Context) {
 		g.Name = group.Display(name)
 		if g.Damage != "" {
 			fix := "note its offsets with trunkline group lag " + g.Name + ", delete it with trunkline group rm " + g.Name + ", and create it again"
-			d.Fail("groups", fix+"; on an interest stream, first create a consumer with another name, which keeps the messages",
+			d.Fail("groups", fix+"; on an interest stream, first create a consumer with another name, which keeps the messages, and add --force",
 				"%s is not served, because its stored settings cannot be read: %s", g.Name, g.Damage)
 			continue
 		}

@@ -42,8 +42,12 @@ type GroupInfo struct {
 	Kafka      *KafkaInfo   `json:"kafka,omitempty"`   // nil unless members use Kafka's protocol
 	MemberList []MemberInfo `json:"member_list"`
 	// Held is the part of the lag that is in interest streams. These records are deleted with the group, unless another needs them.
-	Held int64 `json:"held,omitempty"`
+	// It may be Unknown, and is nil if the group reads no such stream.
+	Held *int64 `json:"held,omitempty"`
 }
+
+// HoldsRecords reports whether deleting the group could delete records now.
+func (g GroupInfo) HoldsRecords() bool { return g.Held != nil && *g.Held != 0 }
 
 // KafkaInfo describes a group whose members use Kafka's protocol.
 type KafkaInfo struct {

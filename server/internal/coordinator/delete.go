@@ -25,7 +25,7 @@ func (c *Coordinator) Delete(ctx context.Context, name string, force bool) *errc
 	}
 	defer done()
 	if !force {
-		if fault := g.checkNothingHeld(ctx, g.topicsRead(), adviceForceDeletion); fault != nil {
+		if fault := g.checkUnforcedDeletion(ctx); fault != nil {
 			return fault
 		}
 	}

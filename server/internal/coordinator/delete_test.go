@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
@@ -36,7 +37,7 @@ func TestDeletionNeedsForceWhileAnInterestStreamKeepsRecordsForTheGroup(t *testi
 	type row struct {
 		before func(*fixture)
 		delete func(*fixture) *errcode.Error
-		held   int
+		held   any
 		want   errcode.Code
 	}
 	plain := func(f *fixture) *errcode.Error { return f.c.Delete(f.Context(), groupName, false) }
@@ -47,13 +48,15 @@ func TestDeletionNeedsForceWhileAnInterestStreamKeepsRecordsForTheGroup(t *testi
 		return fault
 	}
 	runRows(t, map[string]row{
-		"unfinished records": {nothing, plain, 4, errcode.BadArgs},
-		"forced":             {nothing, forced, 4, ""},
-		"finished records":   {seekTo(5), plain, 0, ""},
-		"work queue":         {makeWorkQueue, plain, 0, ""},
-		"offline partition":  {takeOffline, plain, 0, errcode.StorageUnavailable},
-		"offsets":            {nothing, offsets, 4, errcode.BadArgs},
-		"offsets from Kafka": {nothing, kafkaOffsets, 4, errcode.BadArgs},
+		"unfinished records":  {nothing, plain, 4, errcode.BadArgs},
+		"forced":              {nothing, forced, 4, ""},
+		"finished records":    {seekTo(5), plain, 0, ""},
+		"member":              {addMember, plain, 4, errcode.GroupActive},
+		"offsets of a member": {addMember, offsets, 4, errcode.GroupActive},
+		"work queue":          {makeWorkQueue, plain, nil, ""},
+		"offline partition":   {takeOffline, plain, answer.Unknown, errcode.BadArgs},
+		"offsets":             {nothing, offsets, 4, errcode.BadArgs},
+		"offsets from Kafka":  {nothing, kafkaOffsets, 4, errcode.BadArgs},
 	}, func(f *fixture, row row) {
 		f.apply(commitAt(1), row.before)
 		if f.topic.Meta.Stream == nil {
@@ -61,7 +64,11 @@ func TestDeletionNeedsForceWhileAnInterestStreamKeepsRecordsForTheGroup(t *testi
 		}
 		info, fault := f.c.Info(f.Context(), groupName)
 		f.must(fault)
-		f.expect("held records", info.Held, row.held)
+		var held any
+		if info.Held != nil {
+			held = *info.Held
+		}
+		f.expect("held records", held, row.held)
 		f.expect("response", codeOf(row.delete(f)), row.want)
 		f.expect("exists", f.group() != nil, row.want != "")
 	})

@@ -16,7 +16,7 @@ import (
 func (c *Coordinator) DeletePositions(ctx context.Context, name, topic string) *errcode.Error {
 	g, fault := c.groups.find(ctx, name)
 	if fault == nil {
-		fault = g.checkNothingHeld(ctx, []string{topic}, adviceSkipFirst)
+		fault = g.checkOffsetsUnneeded(ctx, topic)
 	}
 	if fault == nil {
 		fault = c.env.readersChange(ctx, nil, topic)

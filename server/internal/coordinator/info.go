@@ -98,7 +98,7 @@ func (c *Coordinator) Info(ctx context.Context, name string) (answer.GroupInfo, 
 	info.Records = g.delivered.infoLocked()
 	g.mu.Unlock()
 	g.filterLag(ctx, &info.Group)
-	info.Held, _ = g.countHeld(ctx, g.topicsRead()) // the info also describes a group whose partitions are offline
+	info.Held = g.countHeld(ctx, anyTopic)
 	return info, nil
 }
 

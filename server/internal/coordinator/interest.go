@@ -9,45 +9,82 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
 // An interest stream keeps a message only while a group needs it. So deleting a group, or its offsets, can delete messages.
 
-// countHeld returns the number of unfinished records that the group has in the interest streams among some topics.
-func (g *Group) countHeld(ctx context.Context, topics []string) (held int64, _ *errcode.Error) {
-	streams := slices.DeleteFunc(slices.Clone(topics), func(name string) bool {
-		t := g.env.topics.lookup(name)
-		return t == nil || t.Meta.Retention() != catalog.RetentionInterest
-	})
-	if len(streams) == 0 {
-		return 0, nil
-	}
-	lag, fault := g.lag(ctx)
-	for _, p := range lag.Partitions {
-		switch {
-		case !slices.Contains(streams, p.Topic):
-		case p.Error != "":
-			fault = errcode.New(errcode.StorageUnavailable, fmt.Sprintf("%s/%d is offline, and may have records that only group %s needs",
-				p.Topic, p.Partition, g.meta.Name), "try again")
-		case p.Lag != answer.Unknown:
-			held += p.Lag
+func anyTopic(string) bool { return true }
+
+// countHeld returns the group's lag in the interest streams among the selected topics, which may be answer.Unknown. It returns
+// nil if there is no such stream. isSelected is called with the group locked.
+func (g *Group) countHeld(ctx context.Context, isSelected func(topic string) bool) *int64 {
+	var lags []answer.PartitionLag
+	var logs []*commitlog.Partition
+	g.mu.Lock()
+	for _, p := range g.reportedLocked() {
+		t := g.env.topics.lookup(p.Topic)
+		if t != nil && t.Meta.Retention() == catalog.RetentionInterest && !t.Meta.Mirror.IsReadOnly() && isSelected(p.Topic) {
+			lag, log := g.partitionLag(p)
+			lags = append(lags, lag)
+			logs = append(logs, log)
 		}
 	}
-	return held, fault
-}
-
-// checkNothingHeld refuses to forget the group's offsets in some topics if that could delete records.
-func (g *Group) checkNothingHeld(ctx context.Context, topics []string, advice string) *errcode.Error {
-	held, fault := g.countHeld(ctx, topics)
-	if held == 0 {
-		return fault
+	g.mu.Unlock()
+	if len(lags) == 0 {
+		return nil
 	}
-	what := fmt.Sprintf("group %s has not finished %s of an interest stream, which deletes them unless another consumer needs them",
-		g.meta.Name, words.Records(held))
-	return errcode.New(errcode.BadArgs, what, advice)
+	var held int64
+	for i := range lags {
+		if lags[i].Lag == answer.Unknown {
+			return new(int64(answer.Unknown))
+		}
+		if _, err := g.countFiltered(ctx, &lags[i], logs[i]); err != nil {
+			return new(int64(answer.Unknown))
+		}
+		held += lags[i].Lag
+	}
+	return &held
 }
 
-const (
-	adviceForceDeletion = "to accept that loss, add force=true"
-	adviceSkipFirst     = "to accept that loss, first skip them with GROUP SEEK and force=true"
-)
+// checkNothingHeld returns an error if interest streams among the selected topics may keep records for the group.
+func (g *Group) checkNothingHeld(ctx context.Context, isSelected func(topic string) bool, advice string) *errcode.Error {
+	if g.countHeld(ctx, isSelected) == nil {
+		return nil
+	}
+	g.env.logs.refreshGroups(ctx, g)
+	held := g.countHeld(ctx, isSelected)
+	if held == nil || *held == 0 {
+		return nil
+	}
+	what := "has not finished " + words.Records(*held)
+	if *held == answer.Unknown {
+		what = "may not have finished all records"
+	}
+	return errcode.New(errcode.BadArgs,
+		fmt.Sprintf("group %s %s of an interest stream, which deletes them unless another consumer needs them", g.meta.Name, what), advice)
+}
+
+// checkUnforcedDeletion refuses to delete a group that is in use, or that interest streams keep records for.
+func (g *Group) checkUnforcedDeletion(ctx context.Context) *errcode.Error {
+	loss := g.checkNothingHeld(ctx, anyTopic, "to accept that loss, add force=true")
+	if loss == nil {
+		return nil
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.isInUseLocked() {
+		return g.errActive()
+	}
+	return loss
+}
+
+// checkOffsetsUnneeded refuses to delete the offsets in interest streams that keep records for the group. It leaves out the
+// topics that the group still reads, because their offsets cannot be deleted anyway.
+func (g *Group) checkOffsetsUnneeded(ctx context.Context, topics ...string) *errcode.Error {
+	isDeletable := func(topic string) bool {
+		_, isFixed := g.progress.fixedPattern()
+		return slices.Contains(topics, topic) && !isFixed && !g.kinds.currentLocked().subscribesLocked(topic)
+	}
+	return g.checkNothingHeld(ctx, isDeletable, "to accept that loss, first skip them with GROUP SEEK and force=true")
+}

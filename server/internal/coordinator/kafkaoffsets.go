@@ -132,7 +132,7 @@ func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string,
 		for i, p := range all {
 			topics[i] = p.Topic
 		}
-		err = g.checkNothingHeld(ctx, topics, adviceSkipFirst)
+		err = g.checkOffsetsUnneeded(ctx, slices.Compact(topics)...)
 	}
 	if err == nil {
 		err = c.env.readersChange(ctx, nil, g.topicsRead()...)

@@ -122,7 +122,7 @@ type groupLossJSON struct {
 	Members    int    `json:"members"`
 	Partitions int    `json:"partitions"` // whose positions would be lost
 	Lag        int64  `json:"lag"`
-	Held       int64  `json:"held,omitempty"` // records that interest streams may delete with the group
+	Held       *int64 `json:"held,omitempty"` // records that interest streams may delete with the group; -1: unknown
 }
 
 // dryDeleteGroup prints what a group has, without deleting it.
@@ -137,8 +137,8 @@ func (cs *commands) dryDeleteGroup(ctx context.Context, c *trunkline.Client, nam
 		_, err = fmt.Fprintf(cs.shell.Out, "%s would be deleted; members: %d, committed offsets that would be lost: %d, lag: %s\n",
 			name, g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions))
 	}
-	if g.Held > 0 {
-		cs.shell.Note("trunkline: an interest stream would delete up to %s that this group has not finished, which needs --force", words.Records(g.Held))
+	if g.HoldsRecords() {
+		cs.shell.Note("trunkline: an interest stream would also delete the unfinished messages that only this group needs; that needs --force")
 	}
 	cs.noteActive(g, force)
 	return err

@@ -950,7 +950,7 @@ components:
             protocol: {type: string}
             rebalance_seconds: {type: number}
         records: {$ref: "#/components/schemas/RecordsInfo"}
-        held: {type: integer, format: int64, description: "The part of the lag that is in interest streams, which may delete these records with the group."}
+        held: {type: integer, format: int64, description: "The part of the lag that is in interest streams, which may delete these records with the group. -1: unknown."}
         member_list: {type: array, nullable: true, items: {$ref: "#/components/schemas/MemberInfo"}}
     Lag:
       type: object

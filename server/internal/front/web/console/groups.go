@@ -161,7 +161,7 @@ func (v *visit) deleteGroup(g answer.GroupInfo) *errcode.Error {
 			return v.finish(nil, "/groups?done=delete-group")
 		}
 	}
-	isInUse := g.Members > 0 || g.Held > 0 || err != nil && err.Code == errcode.GroupActive
+	isInUse := g.Members > 0 || g.HoldsRecords() || err != nil && err.Code == errcode.GroupActive
 	return v.show(data{"Err": err, "IsInUse": isInUse, "Bridge": v.bridgeOf(g.Name)})
 }
 
