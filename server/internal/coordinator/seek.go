@@ -55,7 +55,7 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, kin
 	preview := g.seekPreview(wanted)
 	expected, deletions, _ := strings.Cut(r.Expect, request.PreviewCountMark)
 	if r.Expect != "" && expected != preview {
-		return moves, errcode.New(errcode.ExpectationFailed, "the group, its filter or a topic has been replaced since the preview",
+		return moves, errcode.New(errcode.ExpectationFailed, "the preview was about another group or topic of the same name, or another filter",
 			"nothing was changed; check a new preview")
 	}
 	plans, fault := g.planSeek(ctx, wanted, r, kind)
