@@ -179,6 +179,7 @@ func (r *Records) IsBusy(now time.Time) bool {
 type Deliveries struct {
 	Delivered   int           // records that were delivered at least once
 	Undelivered int           // records that were not
+	Unsent      Ranges        // the undelivered records, except redriven ones, to which no filter applies
 	Next        record.Offset // no record from here on was delivered
 	Since       uint64        // deliveries of the group from the first one of any of these records on
 }
@@ -197,6 +198,9 @@ func (r *Records) Deliveries() Deliveries {
 			continue
 		}
 		d.Undelivered++
+		if _, isRedriven := r.copies[off]; !isRedriven {
+			d.Unsent = d.Unsent.Add(Range{From: off, To: off + 1})
+		}
 		d.Next = min(d.Next, off)
 	}
 	return d

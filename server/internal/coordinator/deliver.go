@@ -360,7 +360,7 @@ func (s *sender) offerLocked(p *sharedPartition, from *groupreader.Reader, now t
 		case isProbe:
 			s.prepareLocked(p, from.Offset, now)
 			from.Loaded = false
-			return true
+			return !s.blockUnaskedLocked(m)
 		default:
 			s.replies.delivered++
 			s.counts.deliveredAt = now

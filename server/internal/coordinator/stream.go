@@ -215,6 +215,8 @@ type unread struct {
 	// An earlier coordinator may have got further than next.
 	nextNew record.Offset // the records below it were delivered
 	done    group.Ranges  // from next on: the records that are finished or open
+
+	unsent group.Ranges // records that were read and count as pending, unless a new filter excludes them
 }
 
 // addTo counts the records. After an error, it also counts records that the filter does not select.
@@ -238,6 +240,12 @@ func (u *unread) addTo(ctx context.Context, c *Progress) (err error) {
 		pending -= count(r)
 	}
 	c.Pending += max(pending, 0)
+	if u.filter.IsChanged {
+		c.Pending -= u.unsent.Count()
+		for _, r := range u.unsent {
+			c.Pending += count(r)
+		}
+	}
 	return err
 }
 
@@ -293,7 +301,7 @@ func (g *Group) readProgress() (c Progress, rest []unread) {
 					counted = counted.Add(group.Range{From: off, To: off + 1})
 				}
 			}
-			rest = append(rest, unread{log, next, s.filter, nextNew, counted.From(next)})
+			rest = append(rest, unread{log, next, s.filter, nextNew, counted.From(next), open.Unsent})
 		}
 	}
 	c.AckFloor.Consumer = s.replies.delivered - min(above, s.replies.delivered)

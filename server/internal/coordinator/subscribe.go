@@ -38,7 +38,8 @@ type Waiter interface {
 	Begin()
 	// Idle reports that the member has got all records that there are.
 	Idle()
-	// Wants reports whether a client waits for a record. After false, Consumer.Progress is called when one does.
+	// Wants reports whether a client waits for a record, beyond those of the probes since Begin. After false,
+	// Consumer.Progress is called when another client does.
 	Wants() bool
 }
 

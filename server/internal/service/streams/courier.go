@@ -349,7 +349,8 @@ func (c *courier) Idle() {
 func (c *courier) Wants() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.pulls) > 0 || c.push.bound || c.over
+	hasRoom := func(p *pull) bool { return !p.isUsedUpByProbes(0) }
+	return slices.ContainsFunc(c.pulls, hasRoom) || c.push.bound || c.over
 }
 
 // Silent implements coordinator.Receiver. Requests have times, and live messages are sent only to subscriptions that exist.
