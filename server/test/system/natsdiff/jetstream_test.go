@@ -256,18 +256,17 @@ type run struct {
 
 // consumer is what the steps know of a consumer.
 type consumer struct {
-	config     object
-	held       []delivery      // without a final acknowledgement
-	due        map[uint64]bool // sequences that -NAK has made available
-	delayed    map[uint64]bool
-	failed     bool   // a message has exceeded max_deliver
-	filtered   bool   // now or earlier
-	reordered  bool   // there was a -NAK or a purge
-	isRewound  bool   // a reset has gone to a removed message
-	isAway     bool   // the subscriber of a push consumer has left
-	passesGaps bool   // readsAheadOfGaps has been true
-	pushed     uint64 // deliveries that were read
-	expected   uint64 // deliveries that a push consumer has at least when it is idle
+	config    object
+	held      []delivery      // without a final acknowledgement
+	due       map[uint64]bool // sequences that -NAK has made available
+	delayed   map[uint64]bool
+	failed    bool   // a message has exceeded max_deliver
+	filtered  bool   // now or earlier
+	reordered bool   // there was a -NAK or a purge
+	isRewound bool   // a reset has gone to a removed message
+	isAway    bool   // the subscriber of a push consumer has left
+	pushed    uint64 // deliveries that were read
+	expected  uint64 // deliveries that a push consumer has at least when it is idle
 }
 
 // both does the same at both servers, and returns the result.
@@ -330,8 +329,7 @@ func (r *run) compareState() {
 		if !c.failed || !r.accepts[failedMessages] {
 			fields = append(fields, "num_redelivered")
 		}
-		c.passesGaps = c.passesGaps || r.readsAheadOfGaps(c)
-		skips := c.filtered || c.isRewound || c.passesGaps || r.removes || r.config["retention"] == "interest"
+		skips := c.filtered || c.isRewound || r.removes || r.config["retention"] == "interest"
 		if !skips || !r.accepts[positions] {
 			fields = append(fields, "delivered.stream_seq")
 		}
@@ -345,18 +343,6 @@ func (r *run) compareState() {
 	}
 	r.compareRepublished()
 	r.converge("advisories", func(s *side) string { return s.advisoryList(!r.accepts[otherAdvisories]) })
-}
-
-// readsAheadOfGaps reports whether a consumer may pass the finished messages of a work queue before a client asks for the next
-// message. Trunkline reads on while it stores a last delivery.
-func (r *run) readsAheadOfGaps(c *consumer) bool {
-	limit, _ := c.config["max_deliver"].(int)
-	if limit <= 0 || r.config["retention"] != "workqueue" {
-		return false
-	}
-	var info nats.StreamInfo
-	r.sides[0].decode("STREAM.INFO."+r.stream, &info)
-	return info.State.NumDeleted > 0
 }
 
 // info returns the state of a consumer at this server.

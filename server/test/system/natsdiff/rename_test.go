@@ -20,6 +20,7 @@ type renaming struct {
 	random      *run // draws separately, so that the other steps of a seed do not depend on these options
 	subscribers map[*side]*nats.Subscription
 	republished map[*side][]string
+	hasMoved    bool // messages may be stored under subjects that the stream does not record
 }
 
 // drawRenaming adds a random subject_transform and republish to a configuration.
@@ -33,6 +34,8 @@ func (r *run) drawRenaming(config object) {
 	}
 	config["subject_transform"] = oneOf(n.random, nil, nil, object{"src": r.stream + ".a", "dest": r.stream + ".b"},
 		object{"src": r.stream + ".*", "dest": "moved." + r.stream + ".{{partition(2,1)}}"})
+	transform, _ := config["subject_transform"].(object)
+	n.hasMoved = n.hasMoved || transform["src"] == r.stream+".*"
 	config["republish"] = oneOf(n.random, nil, object{"dest": "again." + r.stream + ".>"},
 		object{"src": r.stream + ".*", "dest": "again." + r.stream + ".$1", "headers_only": true})
 	if config["retention"] == "interest" { // as the manual says, nats-server leaves out the messages that no consumer wants

@@ -262,13 +262,14 @@ func (r *run) createConsumer(name string) {
 	if seq, ok := config["opt_start_seq"].(int); ok && r.config["retention"] == "interest" && r.accepts[removedMessages] {
 		config["opt_start_seq"] = min(seq, int(r.lastSeq())+1)
 	}
-	if config["deliver_policy"] == "last_per_subject" && r.config["retention"] == "interest" && r.accepts[removedMessages] {
+	if config["deliver_policy"] == "last_per_subject" && !r.mayDeliverLastPerSubject(filter) {
 		config["deliver_policy"] = "last"
 	}
 	if config["deliver_policy"] == "last" && len(filter) == 0 && r.accepts[removedMessages] && r.isDeleted(r.lastSeq()) {
 		config["deliver_policy"] = "new"
 	}
-	if r.IntN(4) == 0 {
+	finishesBeforeLimits := r.removes && r.config["retention"] == "interest" && config["ack_policy"] == "none" && r.accepts[queueLimits]
+	if r.IntN(4) == 0 && !finishesBeforeLimits {
 		config["deliver_subject"] = fmt.Sprint("push.", r.stream, ".", len(r.history))
 		if r.removes { // after a removal has made room, nats-server may deliver before it has counted the new message
 			delete(config, "max_ack_pending")
@@ -284,6 +285,17 @@ func (r *run) createConsumer(name string) {
 	if r.setConsumer(name, "create", config) {
 		r.consumers[name] = &consumer{config: config, due: make(map[uint64]bool), delayed: make(map[uint64]bool), filtered: len(filter) > 0}
 	}
+}
+
+// mayDeliverLastPerSubject reports whether both servers must treat such a consumer alike. TestBucketsBehaveAlike compares these
+// consumers in streams that remove messages.
+func (r *run) mayDeliverLastPerSubject(filter object) bool {
+	filters, _ := filter["filter_subjects"].([]string)
+	if slices.Equal(filters, r.config["subjects"].([]string)) && r.accepts[changedFilter] {
+		return false
+	}
+	removes := r.removes || r.config["retention"] == "interest"
+	return !removes || !r.accepts[removedMessages]
 }
 
 func (r *run) setConsumer(name, action string, config object) bool {
@@ -346,6 +358,9 @@ func (r *run) mayChangeFilter(name string) bool {
 		return false // nats-server may have passed over the later messages, or not
 	}
 	if r.accepts[changedFilter] && r.isQueue() && r.consumers[name].config["ack_policy"] == "none" {
+		return false
+	}
+	if r.accepts[changedFilter] && r.isQueue() && r.renaming.hasMoved {
 		return false
 	}
 	if r.accepts[changedFilter] && (r.isQueue() || r.removes) && r.info(name).NumAckPending > 0 {
