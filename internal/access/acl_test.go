@@ -2,7 +2,6 @@ package access
 
 import (
 	"crypto/pbkdf2"
-	"crypto/sha512"
 	"strings"
 	"testing"
 )
@@ -55,13 +54,34 @@ func TestOnlyNewKindsOfRulesNeedLevel7(t *testing.T) {
 	}
 }
 
+// toolVerifier returns the verifier that a Kafka tool sends for a password.
+func toolVerifier(mechanism, text string) Verifier {
+	hash := hashOf(mechanism)
+	salted, _ := pbkdf2.Key(hash, text, []byte("salt"), 5000, hash().Size())
+	v, _ := NewVerifier(mechanism, salted, []byte("salt"), 5000)
+	return v
+}
+
+func TestChangeOfOneMechanismEndsAPasswordForBoth(t *testing.T) {
+	for _, mechanism := range []string{ScramSHA256, ScramSHA512} {
+		old := NewPassword("old")
+		set := NewSet(&User{Name: "a", Password: old.With(mechanism, toolVerifier(mechanism, "new"))})
+		for password, want := range map[string]bool{"old": false, "new": true} {
+			if _, _, err := set.Verify(Proof{User: "a", Password: password}); (err == nil) != want {
+				t.Errorf("%s, %s password: %v", mechanism, password, err)
+			}
+		}
+		if left := old.With(mechanism, Verifier{}); left != nil {
+			t.Errorf("%s: the deletion leaves %+v", mechanism, left)
+		}
+	}
+}
+
 func TestEachMechanismHasItsOwnPassword(t *testing.T) {
 	with := func(name string, p *Password, text string) *User {
-		salted, _ := pbkdf2.Key(sha512.New, text, []byte("salt"), 5000, sha512.Size)
-		v, _ := NewVerifier(ScramSHA512, salted, []byte("salt"), 5000)
-		return &User{Name: name, Password: p.With(ScramSHA512, v)}
+		return &User{Name: name, Password: p.With(ScramSHA512, toolVerifier(ScramSHA512, text))}
 	}
-	a := with("a", NewPassword("first"), "second")
+	a := with("a", (*Password)(nil).With(ScramSHA256, toolVerifier(ScramSHA256, "first")), "second")
 	before := NewSet(a, with("b", nil, "second"))
 	after := before.With("a", with("a", a.Password, "third"))
 	for password, stays := range map[string]bool{"first": true, "second": false} {

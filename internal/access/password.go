@@ -103,12 +103,17 @@ func (p *Password) verifier(mechanism string) *Verifier {
 	return &p.SHA256
 }
 
-// With returns a copy of a password, which may be nil, with another verifier for a mechanism. It returns nil if both
-// verifiers are empty then.
+// With returns a copy of a password, which may be nil, with another verifier for a mechanism. The verifiers of NewPassword
+// are dropped together, because either one accepts the replaced password. It returns nil if both verifiers are empty then.
 func (p *Password) With(mechanism string, v Verifier) *Password {
 	var next Password
 	if p != nil {
 		next = *p
+	}
+	for _, earlier := range []*Verifier{&next.SHA256, &next.SHA512} {
+		if earlier.Salt == nil {
+			*earlier = Verifier{}
+		}
 	}
 	*next.verifier(mechanism) = v
 	if next.SHA256.IsEmpty() && next.SHA512.IsEmpty() {

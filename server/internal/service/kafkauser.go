@@ -138,6 +138,8 @@ func (a userAdmin) setVerifiers(ctx context.Context, r SetVerifiers) *errcode.Er
 				return errcode.Wrap(errcode.BadArgs, ErrNoPassword, fmt.Sprintf("user %s has no password for %s", r.User, mechanism),
 					"nothing was changed; describe the user to see its mechanisms")
 			}
+		}
+		for mechanism, v := range r.Verifiers {
 			u.Password = u.Password.With(mechanism, v)
 		}
 		return nil

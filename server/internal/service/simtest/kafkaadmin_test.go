@@ -207,7 +207,7 @@ func TestACLsPrefixesAndSCRAMNeedLevel7(t *testing.T) {
 			wantAnswer(t, admin, request, "needs version 0.4.0")
 		}
 		for _, r := range []kmsg.Request{kafkaconn.CreateACLs("a DENY READ TOPIC LITERAL t"),
-			kafkaconn.SetPassword("b", "x", 4096), kafkaconn.DeletePassword("a")} {
+			kafkaconn.SetPassword("b", "x", 4096), kafkaconn.SetPassword("a", "x", 4096)} {
 			wantKafkaAnswer(t, root, r, kerr.InvalidRequest)
 		}
 		wantACLs(t, root, kafkaconn.AllACLs, "a ALLOW READ GROUP PREFIXED shop-", "a ALLOW READ TOPIC PREFIXED shop.")
