@@ -223,13 +223,18 @@ func (c KafkaChange) String() string {
 }
 
 // ChangeKafka applies changes. With replace, all other configurations get their defaults; settings that Kafka lacks stay.
-// So does tier, because an omission must not delete the history.
+// So do tier and the retention of a stream, because an omission must not delete the history.
 func (t *Topic) ChangeKafka(changes []KafkaChange, replace bool, p Preset) *errcode.Error {
 	before, next := t.kafkaSet(p), make(map[string]string)
 	if !replace {
 		maps.Copy(next, before)
 	} else if t.Tier.IsOn || p["tier"] == "on" {
 		next[keyTier] = fmt.Sprint(t.Tier.IsOn)
+	}
+	for _, name := range []string{"cleanup.policy", "retention.ms", "retention.bytes"} {
+		if value, isSet := before[name]; isSet && t.Stream != (Stream{}) {
+			next[name] = value
+		}
 	}
 	for _, c := range changes {
 		if err := c.apply(t, next, p); err != nil {

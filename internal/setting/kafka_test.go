@@ -103,6 +103,33 @@ func TestChangeKafkaKeepsUnspecifiedSettings(t *testing.T) {
 	}
 }
 
+func TestReplacedConfigurationsKeepTheRetentionOfAStream(t *testing.T) {
+	type retention struct {
+		cleanup Cleanup
+		time    time.Duration
+		bytes   int64
+	}
+	stream := Stream{Created: time.Unix(1, 0)}
+	for name, row := range map[string]struct {
+		stream       Stream
+		configs      string
+		before, want retention
+	}{
+		"topic":     {Stream{}, "segment.bytes=9999999", retention{CleanupDelete, 0, 1 << 30}, retention{CleanupDelete, Defaults().RetentionTime, -1}},
+		"stream":    {stream, "segment.bytes=9999999", retention{CleanupDelete, 0, 1 << 30}, retention{CleanupDelete, 0, 1 << 30}},
+		"compacted": {stream, "segment.bytes=9999999", retention{CleanupCompact, 0, -1}, retention{CleanupCompact, 0, -1}},
+		"asked for": {stream, "retention.ms=5000", retention{CleanupDelete, 0, -1}, retention{CleanupDelete, 5 * time.Second, -1}},
+	} {
+		topic := Defaults()
+		topic.Stream = row.stream
+		topic.Cleanup, topic.RetentionTime, topic.RetentionBytes = row.before.cleanup, row.before.time, row.before.bytes
+		err := topic.ChangeKafka(changes(KafkaSet, row.configs), true, nil)
+		if got := (retention{topic.Cleanup, topic.RetentionTime, topic.RetentionBytes}); err != nil || got != row.want {
+			t.Errorf("%s: got %+v, %v, want %+v", name, got, err, row.want)
+		}
+	}
+}
+
 func TestKafkaSettingIsLimitedInItsStoredForm(t *testing.T) {
 	const name = "message.format.version="
 	set := Defaults()
