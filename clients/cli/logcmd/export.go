@@ -29,7 +29,8 @@ func (a *Shell) logExportCommand() *cobra.Command {
 		Short: "Copy a partition's directory for a Kafka broker",
 		Long: "Copy a partition's log to a new directory for a Kafka broker, with indexes and epoch checkpoint. Stop the Kafka\n" +
 			"broker, and put the files into the directory of the same partition, which must contain nothing but its own\n" +
-			"partition.metadata. A corrupt log is rejected, and so is one with an open transaction. Aborted records are left out.\n\n" +
+			"partition.metadata. Make the broker's account their owner, because other accounts cannot read them. A log is rejected\n" +
+			"if it is corrupt, or has an open transaction or deleted messages of a stream. Aborted records are left out.\n\n" +
 			"The topic in Kafka must have one replica; add others afterwards. With more replicas, the broker copies the log of the\n" +
 			"partition's leader a second after its start, and the exported records are gone.",
 		Args: a.Args(1, 1), DisableFlagsInUseLine: true,
@@ -58,6 +59,10 @@ func (a *Shell) exportLog(ctx context.Context, from, to string, compacted bool) 
 	if err != nil {
 		return err
 	}
+	if d.hasRemovals() {
+		return fmt.Errorf("%s can contain deleted messages of its stream, which Kafka would serve; nothing was exported. "+
+			"Fill another topic with trunkline topic copy, and export that one", from)
+	}
 	gaps, err := d.gaps(compacted)
 	if err != nil {
 		return err
@@ -82,10 +87,6 @@ func (a *Shell) exportLog(ctx context.Context, from, to string, compacted bool) 
 	}
 	if n := x.outcomes.Unmarked(); n > 0 {
 		a.Warn(fmt.Errorf("batches that count as aborted, because their markers may be lost: %d", n))
-	}
-	if d.hasRemovals() {
-		a.Warn(errors.New("the export has the deleted messages of this stream that are still in its files; " +
-			"to leave them out, export a topic that trunkline topic copy has filled"))
 	}
 	if err := x.make(ctx, to, x.fill); err != nil {
 		return fmt.Errorf("export to %s: %w", to, err)
@@ -168,8 +169,8 @@ type logCopy struct {
 }
 
 const (
-	exportDirMode  = 0o755
-	exportFileMode = 0o644
+	exportDirMode  = 0o750
+	exportFileMode = 0o640
 	exportBuffer   = 1 << 20
 )
 

@@ -404,6 +404,9 @@ func TestLogExportOmitsTrimmedRecords(t *testing.T) {
 		var segments []string
 		size := 0
 		for _, name := range names(t, to) {
+			if info, err := os.Stat(filepath.Join(to, name)); err != nil || info.Mode()&0o007 != 0 {
+				t.Errorf("other accounts can read %s: %v", name, err)
+			}
 			if strings.HasSuffix(name, ".log") {
 				segments = append(segments, name)
 				size += len(readFile(t, to, name))

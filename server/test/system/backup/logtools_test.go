@@ -74,7 +74,7 @@ func TestRepairThatLosesAMarkerShowsNoAbortedRecord(t *testing.T) {
 	}
 }
 
-func TestExportOfAStreamOmitsAbortedMessagesAndWarnsOfDeletedOnes(t *testing.T) {
+func TestExportOfAStreamOmitsAbortedMessagesAndRefusesDeletedOnes(t *testing.T) {
 	t.Parallel()
 	server := harness.Start(t, "--kafka", "127.0.0.1:0")
 	s := connect(t, server.Client)
@@ -93,6 +93,6 @@ func TestExportOfAStreamOmitsAbortedMessagesAndWarnsOfDeletedOnes(t *testing.T) 
 		return "trunkline log export " + server.Data + "/logs/" + topic + "-0 --to " + to +
 			" && echo : $(grep -aohE '=(first|cleaned|aborted|deleted|last)' " + to + "/*.log | uniq) :"
 	}
-	s.run(export("t"), 0, ": =first =deleted =last :", "trunkline topic copy")
+	s.run(export("t"), 1, "deleted messages", "trunkline topic copy")
 	s.run(export("copy"), 0, ": =first =last :")
 }
