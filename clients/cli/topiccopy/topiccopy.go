@@ -18,6 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -213,10 +214,67 @@ func (c *Copy) checkExisting(there, source *trunkline.Topic) error {
 		return fmt.Errorf("%w: topic %s records other subjects than %s, so it would replace the subjects of the copied records; "+
 			"copy into a topic without subjects, and set them afterwards with trunkline topic alter", trunkline.ErrInvalid, c.Destination, foreign)
 	}
+	if err := checkRetention(there, source); err != nil {
+		return err
+	}
 	if there.Settings[timestampsKey] == "append" && c.Warn != nil {
 		c.Warn(fmt.Errorf("%s has timestamps=append, so the records get new timestamps; to keep theirs, copy to a topic with timestamps=create", c.Destination))
 	}
 	return nil
+}
+
+// checkRetention refuses a destination that could delete records which the source keeps.
+func checkRetention(there, source *trunkline.Topic) error {
+	if there.Settings["retention.time"] == nil {
+		return fmt.Errorf("this user may not see whether topic %s keeps the copied records; allow describe on it", there.Name)
+	}
+	has, err := retentionOf(there)
+	if err != nil {
+		return err
+	}
+	needs, err := retentionOf(source)
+	if err != nil {
+		return err
+	}
+	var keys []string
+	if has.CompactsMore(&needs) {
+		keys = []string{"cleanup"}
+		if needs.IsCompacted() {
+			keys = []string{"compact.lag", "compact.tombstones"}
+		}
+	}
+	if has.RetentionTime != 0 && (needs.RetentionTime == 0 || has.RetentionTime < needs.RetentionTime) {
+		keys = append(keys, "retention.time")
+	}
+	if has.RetentionBytes >= 0 && (needs.RetentionBytes < 0 || has.RetentionBytes < needs.RetentionBytes) {
+		keys = append(keys, "retention.bytes")
+	}
+	if len(keys) == 0 {
+		return nil
+	}
+	needs.UsesCompaction = true // so that Text includes cleanup
+	var flags []string
+	for _, key := range keys {
+		flags = append(flags, "--set "+key+"="+needs.Text()[key])
+	}
+	return fmt.Errorf("%w: topic %s could delete records that %s keeps; first change it with trunkline topic alter and %s",
+		trunkline.ErrInvalid, there.Name, source.Name, strings.Join(flags, " "))
+}
+
+// retentionOf returns the settings that decide how long a topic keeps records. If they are hidden from the user, the
+// result keeps every record.
+func retentionOf(t *trunkline.Topic) (setting.Topic, error) {
+	texts := map[string]string{"retention.time": "-1"}
+	for _, key := range []string{"retention.time", "retention.bytes", "cleanup", "compact.lag", "compact.tombstones"} {
+		if value := t.Settings[key]; value != nil {
+			texts[key] = fmt.Sprint(value)
+		}
+	}
+	set, err := setting.Parse(texts)
+	if err != nil {
+		return set, fmt.Errorf("read the settings of topic %s: %w", t.Name, err)
+	}
+	return set, nil
 }
 
 // foreignSubjects returns a pattern of the source that the destination does not record, or "". A destination without

@@ -12,6 +12,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/clients/go/tlfake"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -221,10 +222,55 @@ func TestCopyRejectsDestinationThatWouldReplaceSubjects(t *testing.T) {
 		{"a.>", "a.>", false}, {"a.*,b", "b,a.>", false}, {"a.>", "", false}, {"", "a.>", false},
 	} {
 		with := func(subjects string) *trunkline.Topic {
-			return &trunkline.Topic{Settings: map[string]any{"subjects": subjects}}
+			return &trunkline.Topic{Settings: map[string]any{"subjects": subjects, "retention.time": "7d"}}
 		}
 		if err := new(Copy).checkExisting(with(row.destination), with(row.source)); errors.Is(err, trunkline.ErrInvalid) != row.isRefused {
 			t.Errorf("%+v: %v", row, err)
 		}
+	}
+}
+
+func TestCopyRejectsDestinationThatKeepsLess(t *testing.T) {
+	type settings = map[string]string
+	with := func(texts settings) *trunkline.Topic {
+		set, err := setting.Parse(texts)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return &trunkline.Topic{Settings: set.Show()}
+	}
+	for _, row := range []struct {
+		source, destination settings
+		advice              string // empty if the destination is accepted
+	}{
+		{settings{"retention.time": "-1"}, nil, "--set retention.time=-1"},
+		{settings{"retention.time": "30d"}, nil, "--set retention.time=30d"},
+		{settings{"cleanup": "compact"}, nil, "--set retention.time=-1"},
+		{nil, settings{"retention.bytes": "1GiB"}, "--set retention.bytes=-1"},
+		{settings{"retention.bytes": "2MiB"}, settings{"retention.bytes": "1MiB"}, "--set retention.bytes=2097152"},
+		{nil, settings{"cleanup": "compact"}, "--set cleanup=delete"},
+		{settings{"cleanup": "compact", "compact.lag": "1h"}, settings{"cleanup": "compact"}, "--set compact.lag=1h --set compact.tombstones=1d"},
+		{nil, nil, ""},
+		{settings{"retention.time": "1d", "retention.bytes": "1GiB"}, nil, ""},
+		{settings{"cleanup": "compact"}, settings{"retention.time": "-1"}, ""},
+	} {
+		err := new(Copy).checkExisting(with(row.destination), with(row.source))
+		isRefused := errors.Is(err, trunkline.ErrInvalid) && strings.HasSuffix(err.Error(), "and "+row.advice)
+		if row.advice == "" && err != nil || row.advice != "" && !isRefused {
+			t.Errorf("%+v: %v", row, err)
+		}
+	}
+}
+
+func TestCheckRetentionAssumesTheWorstOfHiddenSettings(t *testing.T) {
+	hidden := &trunkline.Topic{}
+	keeping := func(time string) *trunkline.Topic {
+		return &trunkline.Topic{Settings: map[string]any{"retention.time": time}}
+	}
+	if checkRetention(hidden, keeping("7d")) == nil || checkRetention(keeping("7d"), hidden) == nil {
+		t.Error("a destination that may keep less is accepted")
+	}
+	if err := checkRetention(keeping("-1"), hidden); err != nil {
+		t.Error(err)
 	}
 }

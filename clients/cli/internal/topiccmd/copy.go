@@ -24,8 +24,9 @@ func (cs *commands) copyCommand() *cobra.Command {
 			"cluster, DST has that cluster's defaults for replicas and min.insync; to choose them, create DST first. For the other\n" +
 			"server, the command uses the credentials in its URL or context. If the URL has none, it uses the credentials from the\n" +
 			"flags and environment variables.\n\n" +
-			"DST must be empty or not exist, and nobody may publish to it meanwhile. If a server restarts, the copy waits for up\n" +
-			"to two minutes; no record is lost or duplicated. An interrupted copy cannot be resumed: delete DST and copy again.",
+			"If DST exists, it must be empty and keep records at least as long as SRC. Nobody may publish to it meanwhile. If a\n" +
+			"server restarts, the copy waits for up to two minutes; no record is lost or duplicated. An interrupted copy cannot be\n" +
+			"resumed: delete DST and copy again.",
 		Example: "  trunkline topic copy orders orders-2026\n  trunkline topic copy orders orders -s old:8765 --to new:8765",
 		Args:    shell.ArgCount(2, 2), ValidArgsFunction: cs.shell.CompleteTopics,
 	}

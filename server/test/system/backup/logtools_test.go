@@ -86,7 +86,7 @@ func TestExportOfAStreamOmitsAbortedMessagesAndRefusesDeletedOnes(t *testing.T) 
 	w.Write("t", "=aborted").Abort().Write("t", "=deleted", "=last").Commit()
 	harness.Eventually(t, "the commit has ended", func() bool { return len(s.read("t")[0]) == 3 })
 	s.run(`trunkline request '$JS.API.STREAM.MSG.DELETE.t' '{"seq":8,"no_erase":true}'`, 0, `"success":true`)
-	s.run("trunkline topic create copy && trunkline topic copy t copy", 0)
+	s.run("trunkline topic create copy --set retention.time=-1 && trunkline topic copy t copy", 0)
 	server.Term()
 	export := func(topic string) string {
 		to := t.TempDir() + "/t-0"
