@@ -53,8 +53,7 @@ type Copy struct {
 	// copied. Either may be nil.
 	Begun    func(records int64)
 	Progress func(records int64)
-	// Warn is called for records that are deleted before they are copied, for a stream, and for a destination that
-	// replaces timestamps. It may be nil.
+	// Warn is called for a stream, and for a destination that replaces timestamps. It may be nil.
 	Warn func(error)
 }
 
@@ -76,13 +75,15 @@ func (c *Copy) Run(ctx context.Context) (Result, error) {
 		}
 		records += int64(p.HighWatermark-p.Start) - p.Hidden
 	}
+	if err := c.checkSchedules(ctx); err != nil {
+		return r, err
+	}
 	delayed, err := c.awaitReadable(ctx, source)
 	if err != nil {
 		return r, err
 	}
 	if subjects, _ := source.Settings["subjects"].(string); subjects != "" && c.Warn != nil {
-		c.Warn(fmt.Errorf("if %s is a stream or bucket, its limits and waiting schedules do not apply to the copy; trunkline backup and restore keep them",
-			c.Source))
+		c.Warn(fmt.Errorf("if %s is a stream or bucket, its limits do not apply to the copy; trunkline backup and restore keep them", c.Source))
 	}
 	if c.Begun != nil {
 		c.Begun(records)
@@ -114,6 +115,21 @@ func (c *Copy) Run(ctx context.Context) (Result, error) {
 		return r, &IncompleteError{err}
 	}
 	return r, nil
+}
+
+// checkSchedules refuses a source with waiting schedules, because their messages would never become due in the copy.
+func (c *Copy) checkSchedules(ctx context.Context) error {
+	list, err := c.From.Schedules(ctx, c.Source, 0)
+	switch {
+	case errors.Is(err, trunkline.ErrNotSupported): // the topic or its server allows no schedules
+		return nil
+	case err != nil:
+		return err
+	case list.Waiting > 0:
+		return fmt.Errorf("%s has waiting schedules, which would never become due in a copy; "+
+			"use trunkline backup and restore, or first cancel those that trunkline schedule ls shows", c.Source)
+	}
+	return nil
 }
 
 // The wait for the records after an open transaction, and the pause between its requests.
@@ -311,10 +327,7 @@ func (c *Copy) move(ctx context.Context, w *writer) error {
 		case errors.Is(err, io.EOF):
 			return nil
 		case errors.As(err, &gap) && gap.From < gap.To:
-			if c.Warn != nil {
-				c.Warn(fmt.Errorf("the copy lacks records that were deleted while it ran: %w", err))
-			}
-			continue
+			return fmt.Errorf("records were deleted before they were copied: %w; raise the retention of %s, and do not trim it during the copy", err, c.Source)
 		case errors.Is(err, trunkline.ErrCorrupt):
 			return fmt.Errorf("%w; trunkline log repair copies the valid records", err)
 		case err != nil:

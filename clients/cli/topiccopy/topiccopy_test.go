@@ -274,3 +274,18 @@ func TestCheckRetentionAssumesTheWorstOfHiddenSettings(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestCopyFailsIfRecordsAreDeletedBeforeItReadsThem(t *testing.T) {
+	_, c := server(t)
+	fill(t, c, "t", 60000) // more than the consumer fetches ahead
+	trim := func(int64) {
+		if _, err := c.TrimTopic(t.Context(), "t/0@59999"); err != nil {
+			t.Error(err)
+		}
+	}
+	_, err := (&Copy{From: c, To: c, Source: "t", Destination: "copy", Progress: trim}).Run(t.Context())
+	_, isIncomplete := errors.AsType[*IncompleteError](err)
+	if _, isGap := errors.AsType[*trunkline.GapError](err); !isIncomplete || !isGap {
+		t.Errorf("got %v", err)
+	}
+}

@@ -26,7 +26,8 @@ func (cs *commands) copyCommand() *cobra.Command {
 			"flags and environment variables.\n\n" +
 			"If DST exists, it must be empty and keep records at least as long as SRC. Nobody may publish to it meanwhile. If a\n" +
 			"server restarts, the copy waits for up to two minutes; no record is lost or duplicated. An interrupted copy cannot be\n" +
-			"resumed: delete DST and copy again.",
+			"resumed: delete DST and copy again. The command fails if SRC has waiting schedules, or loses records before they are\n" +
+			"copied.",
 		Example: "  trunkline topic copy orders orders-2026\n  trunkline topic copy orders orders -s old:8765 --to new:8765",
 		Args:    shell.ArgCount(2, 2), ValidArgsFunction: cs.shell.CompleteTopics,
 	}

@@ -35,5 +35,13 @@ func TestScheduleCommandsExplainMistakes(t *testing.T) {
 	c.run("trunkline pub s.a x --after 1h --schedule mine", 1, "later.NAME.s.a")
 	c.run("trunkline pub s.a x --after 2h -H Nats-Msg-Id:k --count 2", 0, "the time of the first attempt")
 	c.run("trunkline pub s.first x --after 1h >/dev/null && trunkline schedule ls S | head -2", 0, "s.first")
-	c.run("trunkline topic copy S S --to "+harness.Start(t).Client, 0, "waiting schedules")
+}
+
+func TestTopicCopyRefusesWaitingSchedules(t *testing.T) {
+	t.Parallel()
+	c, other := connect(t, harness.Start(t).Client), harness.Start(t).Client
+	c.run("trunkline schedule enable S 's.>' && trunkline pub s.a x --after 1h --schedule later.1.s.a", 0)
+	c.run("trunkline topic copy S S --to "+other, 1, "S has waiting schedules", "backup and restore")
+	c.run("trunkline topic info S -s "+other, 5)
+	c.run("trunkline schedule cancel S later.1.s.a && trunkline topic copy S S --to "+other, 0, "copied S to S")
 }
