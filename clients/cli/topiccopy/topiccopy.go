@@ -17,7 +17,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -132,30 +131,20 @@ func (c *Copy) checkSchedules(ctx context.Context) error {
 	return nil
 }
 
-// The wait for the records after an open transaction, and the pause between its requests.
-const readableWait, readablePause = 2 * time.Second, 100 * time.Millisecond
-
 // awaitReadable waits a moment until all records of a description can be read, and returns where the others begin.
 func (c *Copy) awaitReadable(ctx context.Context, source *trunkline.Topic) (delayed []string, err error) {
-	now := source
-	for end := time.Now().Add(readableWait); len(unreadable(source, now)) > 0 && time.Now().Before(end); {
-		_ = backoff.Sleep(ctx, readablePause) // the request fails if ctx has ended
-		now, err = c.From.TopicInfo(ctx, c.Source)
-		if err != nil {
-			return nil, err
-		}
+	ends := make(map[trunkline.PartitionID]trunkline.Offset)
+	for _, p := range source.Partitions {
+		ends[p.Partition] = p.End
 	}
-	return unreadable(source, now), nil
-}
-
-// unreadable returns the addresses from which the records of an earlier description cannot be read now.
-func unreadable(earlier, now *trunkline.Topic) (all []string) {
-	for i, p := range now.Partitions {
-		if i < len(earlier.Partitions) && p.Log != nil && p.HighWatermark < earlier.Partitions[i].End {
-			all = append(all, fmt.Sprintf("%s/%d@%d", now.Name, p.Partition, p.HighWatermark))
-		}
+	now, err := lookup.AwaitReadable(ctx, source, ends, func() (*trunkline.Topic, error) { return c.From.TopicInfo(ctx, c.Source) })
+	if err != nil {
+		return nil, err
 	}
-	return all
+	for _, d := range lookup.Unreadable(now, ends) {
+		delayed = append(delayed, fmt.Sprintf("%s/%d@%d", d.Topic, d.Partition, d.From))
+	}
+	return delayed, nil
 }
 
 // Settings that a copy is made with, whatever the source has: every record keeps its timestamp, and every batch fits.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/words"
 )
 
@@ -56,4 +57,32 @@ func topicOf(topics []trunkline.Topic, name string) string {
 		}
 	}
 	return found
+}
+
+// ReadableWait is how long a command that reads to the end waits for the records after an open transaction.
+const ReadableWait = 2 * time.Second
+
+// readablePause is the time between two requests of AwaitReadable.
+const readablePause = 100 * time.Millisecond
+
+// AwaitReadable waits up to ReadableWait until the partitions of a topic can be read up to their offsets in ends.
+// describe returns a new description of the topic, and the result is the last one.
+func AwaitReadable(ctx context.Context, t *trunkline.Topic, ends map[trunkline.PartitionID]trunkline.Offset,
+	describe func() (*trunkline.Topic, error),
+) (_ *trunkline.Topic, err error) {
+	for limit := time.Now().Add(ReadableWait); err == nil && len(Unreadable(t, ends)) > 0 && time.Now().Before(limit); {
+		_ = backoff.Sleep(ctx, readablePause) // the request fails if ctx has ended
+		t, err = describe()
+	}
+	return t, err
+}
+
+// Unreadable returns the positions from which the records of a topic below ends cannot be read yet.
+func Unreadable(t *trunkline.Topic, ends map[trunkline.PartitionID]trunkline.Offset) (all []words.Delay) {
+	for _, p := range t.Partitions {
+		if end, ok := ends[p.Partition]; ok && p.Log != nil && p.HighWatermark < end {
+			all = append(all, words.Delay{Topic: t.Name, Partition: p.Partition, From: p.HighWatermark})
+		}
+	}
+	return all
 }

@@ -20,7 +20,7 @@ func (cs *commands) getCommand() *cobra.Command {
 			"begins at the earliest record. It prints the offsets for the next get to standard error. A subject that a topic\n" +
 			"records can be read like a topic: sensors.attic@-1 is its newest record, and 'sensors.*' selects several subjects.\n\n" +
 			formatHelp + "\n\n" + decodeHelp + whereHelp + untilHelp +
-			"With --until or --where, the number of records is not limited unless you also use -c.",
+			"With --until or --where, the number of records is not limited unless you also use -c." + delayHelp,
 		Example: "  trunkline get orders/0@17 -c 1\n" +
 			"  trunkline get orders --decode --schema-registry http://127.0.0.1:8081\n" +
 			"  trunkline get orders --where customer.name=anna --json > anna.jsonl",

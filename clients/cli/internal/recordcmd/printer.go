@@ -19,6 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/schema"
+	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -50,6 +51,9 @@ func (f *readFlags) declare(cmd *cobra.Command, count int, what string) {
 
 const untilHelp = "With --until it stops before a position: --until 2026-12-01 prints records older than that day (UTC), --until 1h\n" +
 	"records older than an hour, --until 17 offsets below 17, --until latest the existing records.\n"
+
+const delayHelp = "\n\nIf an open transaction holds back records before the end, the command waits for two seconds. If it is still open\n" +
+	"then, the command prints the records before it, and exits with 1."
 
 // printer returns the printer for the flags.
 func (f *readFlags) printer(sh *shell.Shell, cmd *cobra.Command) (*printer, error) {
@@ -198,8 +202,9 @@ type printer struct {
 	end         *address.Position // the value of --until; nil: none; never Ago
 	open        map[place]bool    // of follow, with end: whether records of a partition are still wanted
 	positions   positions
-	unread      []place // partitions that were skipped because they are offline
-	unreadCause error   // of the last read that has added to unread
+	unread      []place       // partitions that were skipped because they are offline
+	unreadCause error         // of the last read that has added to unread
+	delays      []words.Delay // from which a read to the end has left out records
 	scratch     []byte
 	exact       *exact.Reader // for JSON and conditions on headers; nil before the first record
 	printsKeys  bool          // the format has the key or its length

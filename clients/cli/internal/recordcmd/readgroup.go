@@ -61,6 +61,10 @@ type groupReading struct {
 	topics []string
 	exit   bool // at the end of the log
 	ack    bool // acknowledge the records of a queue group
+	// With exit, these are the ends of the partitions when the member first had nothing to read, and the time until
+	// which it waits for the open transactions before them.
+	ends       map[place]trunkline.Offset
+	waitsUntil time.Time
 }
 
 const (
@@ -429,7 +433,7 @@ func (g *groupReading) warnOffline(ctx context.Context, c *trunkline.Client) err
 }
 
 // isRead reports whether the partitions in lag have no records left to read. If all records that are left are in
-// offline partitions, it returns an error that names these.
+// offline partitions, or still wait for an open transaction after lookup.ReadableWait, it returns an error.
 func (g *groupReading) isRead(ctx context.Context, c *trunkline.Client, lag []trunkline.GroupPartitionLag) (bool, error) {
 	offline, err := offlineIn(ctx, c, g.topics)
 	if err != nil {
@@ -445,7 +449,19 @@ func (g *groupReading) isRead(ctx context.Context, c *trunkline.Client, lag []tr
 			return false, nil
 		}
 	}
+	if g.ends == nil {
+		g.ends, g.waitsUntil = make(map[place]trunkline.Offset), time.Now().Add(lookup.ReadableWait)
+		for _, p := range lag {
+			g.ends[place{p.Topic, p.Partition}] = p.HighWatermark + trunkline.Offset(p.Delayed)
+		}
+	}
 	delays, _ := words.GroupDelays(lag)
-	g.shell.NoteDelays(ctx, c, delays)
-	return true, offlineError(ctx, c, unread, nil)
+	delays = slices.DeleteFunc(delays, func(d words.Delay) bool {
+		end, ok := g.ends[place{d.Topic, d.Partition}]
+		return ok && d.From >= end
+	})
+	if len(delays) > 0 && time.Now().Before(g.waitsUntil) {
+		return false, nil
+	}
+	return true, g.incomplete(ctx, c, unread, delays)
 }

@@ -36,7 +36,7 @@ func (cs *commands) subCommand() *cobra.Command {
 			"A group name with a colon is a queue group: the members of orders:workers share the records of orders, and each record\n" +
 			"goes to one member. If the group has ack=explicit, --ack is needed: it acknowledges each record after it was printed.\n\n" +
 			formatHelp + "\n\n" + decodeHelp + whereHelp + untilHelp +
-			"Without --exit it waits if that position is in the future.",
+			"Without --exit it waits if that position is in the future." + delayHelp,
 		Example: "  trunkline sub orders@earliest\n" +
 			"  trunkline sub 'orders.>@-10' --format '%t/%p@%o %k %v\\n'\n" +
 			"  trunkline sub orders/0@1h --exit --json\n" +
@@ -80,7 +80,7 @@ func (cs *commands) subCommand() *cobra.Command {
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if group != "" {
-			return cs.subGroup(cmd, groupReading{p, group, args, f.exit, ack}, all)
+			return cs.subGroup(cmd, groupReading{printer: p, group: group, topics: args, exit: f.exit, ack: ack}, all)
 		}
 		if !f.exit && !p.endsInThePast() { // for long: it outlives the server's restarts
 			return cs.shell.Dialled(func(ctx context.Context, c *trunkline.Client, _ []string) error {

@@ -15,8 +15,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
-// allToTheEnd prints the records of several addresses in turn. It skips partitions that are offline, and returns an
-// error for them at the end.
+// allToTheEnd prints the records of several addresses in turn. It skips partitions that are offline and records that
+// wait for an open transaction, and returns an error for them at the end.
 func (p *printer) allToTheEnd(ctx context.Context, c *trunkline.Client, all []address.Address) error {
 	for i, addr := range all {
 		if err := p.toTheEnd(ctx, c, addr); err != nil || p.bounded && p.left <= 0 {
@@ -24,10 +24,20 @@ func (p *printer) allToTheEnd(ctx context.Context, c *trunkline.Client, all []ad
 			if skipped := offlineError(ctx, c, p.unread, p.unreadCause); skipped != nil {
 				p.shell.Warn(skipped)
 			}
+			p.shell.NoteDelays(ctx, c, p.delays)
 			return err
 		}
 	}
-	return offlineError(ctx, c, p.unread, p.unreadCause)
+	return p.incomplete(ctx, c, p.unread, p.delays)
+}
+
+// incomplete returns the error for a read to the end that has left out partitions or delayed records, or nil.
+func (p *printer) incomplete(ctx context.Context, c *trunkline.Client, offline []place, delays []words.Delay) error {
+	if len(offline) > 0 || len(delays) == 0 {
+		p.shell.NoteDelays(ctx, c, delays)
+		return offlineError(ctx, c, offline, p.unreadCause)
+	}
+	return fmt.Errorf("the output is incomplete, so try again when the transaction has ended: %s", lookup.DelayNote(ctx, c, delays))
 }
 
 // toTheEnd prints the records below the current high watermarks, topic by topic and partition by partition.
@@ -103,14 +113,41 @@ func covers(pattern, name string) bool {
 	return len(tokens) == len(names)
 }
 
-func (p *printer) topicToTheEnd(ctx context.Context, c *trunkline.Client, addr address.Address) (more bool, err error) {
-	topic, err := lookup.TopicInfo(ctx, c, string(addr.Topic))
+// describe describes a topic, or else a recorded subject.
+func describe(ctx context.Context, c *trunkline.Client, name string) (*trunkline.Topic, error) {
+	topic, err := lookup.TopicInfo(ctx, c, name)
 	if errors.Is(err, trunkline.ErrNotFound) {
-		if recorded, fault := recordedTopic(ctx, c, string(addr.Topic)); fault == nil {
-			topic = recorded
-			err = nil
+		if recorded, fault := recordedTopic(ctx, c, name); fault == nil {
+			return recorded, nil
 		}
 	}
+	return topic, err
+}
+
+// delayedEnds returns the offsets up to which a read of addr needs records that wait for an open transaction now. ends
+// is the result of printer.ends.
+func (p *printer) delayedEnds(topic *trunkline.Topic, addr address.Address, ends map[partition.ID]trunkline.Offset) map[partition.ID]trunkline.Offset {
+	needed := make(map[partition.ID]trunkline.Offset)
+	for _, part := range topic.Partitions {
+		isRead := addr.Position.Kind != address.Latest && (addr.Partition == partition.None || addr.Partition == part.Partition)
+		if !isRead || lookup.IsOffline(&part) || part.Log == nil || part.Delayed == 0 {
+			continue
+		}
+		stored := part.HighWatermark + trunkline.Offset(part.Delayed)
+		// The server resolves other positions than offsets only up to the transaction.
+		if end, ok := ends[part.Partition]; ok && (p.end.Kind == address.Offset || end < part.HighWatermark) {
+			stored = min(stored, end)
+		}
+		if stored > part.HighWatermark && (addr.Position.Kind != address.Offset || trunkline.Offset(addr.Position.N) < stored) {
+			needed[part.Partition] = stored
+		}
+	}
+	return needed
+}
+
+func (p *printer) topicToTheEnd(ctx context.Context, c *trunkline.Client, addr address.Address) (more bool, err error) {
+	look := func() (*trunkline.Topic, error) { return describe(ctx, c, string(addr.Topic)) }
+	topic, err := look()
 	if err != nil {
 		return false, err
 	}
@@ -118,6 +155,16 @@ func (p *printer) topicToTheEnd(ctx context.Context, c *trunkline.Client, addr a
 	if err != nil {
 		return false, err
 	}
+	needed := p.delayedEnds(topic, addr, ends)
+	if len(needed) > 0 && len(p.delays) == 0 { // after one wait in vain, the output is incomplete anyway
+		if topic, err = lookup.AwaitReadable(ctx, topic, needed, look); err != nil {
+			return false, err
+		}
+		if ends, err = p.ends(ctx, c, topic); err != nil {
+			return false, err
+		}
+	}
+	p.delays = append(p.delays, lookup.Unreadable(topic, needed)...)
 	first := addr.Partition
 	last := addr.Partition
 	if addr.Partition == partition.None {
@@ -152,10 +199,6 @@ func (p *printer) topicToTheEnd(ctx context.Context, c *trunkline.Client, addr a
 			return more, err
 		}
 	}
-	p.shell.NoteDelays(ctx, c, slices.DeleteFunc(lookup.Delays(topic), func(d words.Delay) bool {
-		end, hasEnd := ends[d.Partition]
-		return d.Partition < first || d.Partition > last || hasEnd && end < d.From
-	}))
 	return true, nil
 }
 

@@ -132,7 +132,9 @@ func TestCommandsReportOpenTransaction(t *testing.T) {
 	s.run("! trunkline topic trim t/0@latest --dry-run", 0, "would delete 1 record and stop")
 	s.run("! trunkline group rm g --yes", 0, `transaction "w"`, "transaction abort, or add --force")
 	const late = "t/0@2200-01-01T00:00:00Z"
-	s.run("trunkline sub --exit "+late+" && trunkline group create h && trunkline group seek h "+late+" && trunkline sub t --group h --exit", 0)
+	s.run("trunkline sub --exit "+late, 1, "from t/0@2 on wait")
+	s.run("trunkline group create h && trunkline group seek h "+late, 0)
+	s.run("trunkline sub t --group h --exit", 1, "from t/0@2 on wait")
 	s.run("! trunkline topic trim --yes "+late, 0, "only up to offset 2")
 }
 
@@ -144,9 +146,13 @@ func TestReadingCommandsNameTheTransactionThatDelaysThem(t *testing.T) {
 	kafkaconn.NewTransactor(t, source.Kafka, "till").Write("t", "undecided")
 	const note = "the records from t/0@1 on wait for an open transaction: till, which began"
 	for _, command := range []string{
-		"get t", "get s.a", "get t --until latest", "sub t@earliest --exit --json", "sub s.a@earliest --exit", "sub t --group g --exit",
-		"sub t --group t:q --exit", "group lag g", "topic offsets t", "topic info t",
+		"get t --until latest", "get t --until 2", "get t --where a=b", "sub t@earliest --exit --json", "sub s.a@earliest --exit",
+		"sub t --group g --exit", "sub t --group t:q --exit",
 	} {
+		from.run("trunkline "+command+" 2>&1 > /dev/null", 1, "the output is incomplete", note)
+	}
+	from.run("trunkline get t --until 1 && trunkline sub t@earliest --exit -c 1 && trunkline sub t/0@2 --exit", 0, "first")
+	for _, command := range []string{"get t", "get s.a", "group lag g", "topic offsets t", "topic info t"} {
 		from.run("trunkline "+command+" 2>&1 > /dev/null", 0, note)
 	}
 	const whileRunning = `cd %s; touch err; trunkline sub t 2> err & until grep till err; do sleep 0.1; done; kill $!`
