@@ -27,12 +27,13 @@ import (
 
 // readFlags are the flags of sub and get.
 type readFlags struct {
-	count  int
-	format string
-	exit   bool
-	until  string
-	decode bool
-	where  []string
+	count   int
+	format  string
+	exit    bool
+	until   string
+	decode  bool
+	where   []string
+	maySkip bool
 }
 
 const formatHelp = "The --format pattern supports %t topic, %p partition, %o offset, %v value, %k key, %h headers, %d time, %T time in\n" +
@@ -45,6 +46,7 @@ func (f *readFlags) declare(cmd *cobra.Command, count int, what string) {
 	cmd.Flags().StringVar(&f.until, "until", "", "stop before `POSITION` in each partition: a time, an offset, or another position")
 	cmd.Flags().BoolVar(&f.decode, "decode", false, "print Avro, Protobuf and JSON Schema records as JSON; needs a schema registry")
 	cmd.Flags().StringArrayVar(&f.where, "where", nil, "print only records that meet a `CONDITION`, such as customer.name=anna; repeatable")
+	cmd.Flags().BoolVar(&f.maySkip, "skip-undecodable", false, "with --where: succeed even if some records could not be decoded")
 	_ = cmd.RegisterFlagCompletionFunc("where", cobra.NoFileCompletions) // fails only for a flag that does not exist
 	cmd.DisableFlagsInUseLine = true
 }
@@ -67,6 +69,9 @@ func (f *readFlags) printer(sh *shell.Shell, cmd *cobra.Command) (*printer, erro
 		if err != nil {
 			return nil, err
 		}
+		p.search.maySkip = f.maySkip
+	} else if f.maySkip {
+		return nil, errors.New("--skip-undecodable needs --where")
 	}
 	if cmd.Flags().Changed("format") {
 		if sh.JSON {

@@ -18,7 +18,7 @@ import (
 const whereHelp = "With --where FIELD=VALUE, only records whose JSON or decoded value has that field are printed, and -c counts these. The\n" +
 	"other operators are != < <= > >= and ~ for contains. @key, @key.FIELD and @header.NAME address the key and the headers.\n" +
 	"All conditions must hold. A long search reports its progress on standard error, and Ctrl-C prints the offsets from\n" +
-	"which to continue.\n\n"
+	"which to continue. The search fails if it could not decode a record, unless you add --skip-undecodable.\n\n"
 
 const (
 	// The time between two reports of progress.
@@ -37,6 +37,7 @@ type search struct {
 	isDrawn    bool              // that line is visible
 	reportedAt time.Time
 	end        trunkline.Offset // of the current partition; 0 while new records are followed
+	maySkip    bool             // --skip-undecodable
 
 	scanned, found, skipped int64
 	outage                  error // of the registry, because of which records were skipped
@@ -141,7 +142,7 @@ func (s *search) summary() string {
 	return text
 }
 
-// finish prints the summary, and fails if the registry has hidden records. isLimited says that -c has ended the search.
+// finish prints the summary, and fails if records were skipped. isLimited says that -c has ended the search.
 func (s *search) finish(isLimited bool) error {
 	s.clear()
 	warn(s.shell, s.filter.Evidence().Hints()...)
@@ -152,6 +153,9 @@ func (s *search) finish(isLimited bool) error {
 	}
 	if s.outage != nil {
 		return fmt.Errorf("the search is incomplete, so repeat it from its start: %w", s.outage)
+	}
+	if s.skipped > 0 && !s.maySkip {
+		return errors.New("the search is incomplete, because it could not decode every record; to accept that, add --skip-undecodable")
 	}
 	return nil
 }

@@ -80,3 +80,19 @@ func TestSearchFailsIfItCannotReadTheStoredHeaders(t *testing.T) {
 		t.Errorf("the search continues after %q", &out)
 	}
 }
+
+func TestSearchFailsAfterUndecodableRecordUnlessItMaySkip(t *testing.T) {
+	for _, maySkip := range []bool{false, true} {
+		var out strings.Builder
+		sh := shell.New(shell.Streams{Stdout: &out, Stderr: &out, Env: func(string) string { return "" }})
+		s, _ := newSearch(sh, []string{"name=anna"})
+		s.maySkip = maySkip
+		p := &printer{shell: sh, search: s, positions: newPositions()}
+		if _, err := p.selects(t.Context(), &trunkline.Record{Topic: "t", Value: []byte("\x00\x00\x00\x00\x01\x08anna")}); err != nil {
+			t.Fatal(err)
+		}
+		if err := p.finish(nil, true); (err == nil) != maySkip {
+			t.Errorf("maySkip is %t: %v after %q", maySkip, err, &out)
+		}
+	}
+}
