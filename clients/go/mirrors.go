@@ -58,7 +58,7 @@ func (c *Client) ResumeMirror(ctx context.Context, name string) error {
 // PromoteOptions configure PromoteMirror.
 type PromoteOptions struct {
 	Topics []string // patterns in which * matches any characters; empty: all topics
-	Force  bool     // promote the copies as they are, even if records may be missing
+	Force  bool     // promote the copies as they are, even if records or refused topics may be missing
 	// Waiting, unless it is nil, is called every few seconds with the reasons for which the promotion still waits. If it
 	// returns an error, the promotion stops with that error.
 	Waiting func(reasons []string) error

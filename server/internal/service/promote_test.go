@@ -43,7 +43,9 @@ func TestChooseSelectsOnlyPermittedCopiesThatFollowTheirSource(t *testing.T) {
 		"denied":            {"all, deny alter topic:b", answer.MirrorSynced, "", errcode.NotAllowed},
 		"stopped":           {"all", answer.MirrorStopped, "", errcode.TopicMirrored},
 		"promoted":          {"all", answer.MirrorPromoted, "", 1},
-		"refused":           {"all", answer.MirrorRefused, "", 1},
+		"refused":           {"all", answer.MirrorRefused, "", errcode.UnknownTopic},
+		"refused, matched":  {"all", answer.MirrorRefused, "*", errcode.UnknownTopic},
+		"refused, left out": {"all", answer.MirrorRefused, "a", 1},
 		"refused and named": {"all", answer.MirrorRefused, "b", errcode.UnknownTopic},
 		"unknown":           {"all", answer.MirrorSynced, "c", errcode.UnknownTopic},
 	} {

@@ -33,14 +33,15 @@ func (cs commands) promoteCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "promote NAME [TOPIC...] [--force] [--wait DURATION]", Short: "Wait until the copies are complete, and make them writable",
 		Long: "Wait until the copies of a mirror are complete, and make them writable. Stop the source's producers and consumers\n" +
-			"first. Without a TOPIC, the command promotes all topics. In a TOPIC, * matches any characters.\n\n" +
+			"first. Without a TOPIC, the command promotes all topics. In a TOPIC, * matches any characters. If the mirror has\n" +
+			"refused a selected topic, the command promotes nothing without --force.\n\n" +
 			"A promotion cannot be undone. If the command is interrupted, repeat it.",
 		Example: "  trunkline mirror promote old\n  trunkline mirror promote old orders 'billing.*' --wait 5m",
 		Args:    shell.ArgCount(1, math.MaxInt), ValidArgsFunction: cs.completeNameAndTopics, DisableFlagsInUseLine: true,
 		RunE: cs.shell.Dialled(p.run, trunkline.WithHooks(cs.shell.ConnectionHooks("", "the promotion"))),
 	}
 	cmd.Flags().StringArrayVar(&p.options.Topics, "topic", nil, "promote this `TOPIC`, like an argument; can be repeated")
-	cmd.Flags().BoolVar(&p.options.Force, "force", false, "promote the copies as they are, and report what may be missing")
+	cmd.Flags().BoolVar(&p.options.Force, "force", false, "promote the copies as they are, skip refused topics, and report what may be missing")
 	cmd.Flags().DurationVar(&p.wait, "wait", 0, "give up after about this `DURATION` (default: no limit)")
 	_ = cmd.RegisterFlagCompletionFunc("topic", cs.completeNameAndTopics) // fails only for a flag that does not exist
 	return cmd

@@ -70,7 +70,9 @@ func TestMirrorTakesOverNoLocalTopic(t *testing.T) {
 	p.run("trunkline mirror promote old u; trunkline pub t ours; trunkline pub u 2", "t/0@0", "u/0@1")
 	p.run("! trunkline pub v 2", "read-only")
 	p.run("! trunkline mirror promote old w", "has no topic w")
-	p.run("trunkline mirror promote old", "topic t: it is not copied")
+	p.run("! trunkline mirror promote old", "topic t is not copied", "--force")
+	p.run("! trunkline pub v 2", "read-only")
+	p.run("trunkline mirror promote old --force", "promoted v", "topic t: it is not copied")
 }
 
 func TestOffsetsFollowTheSourceUntilTheGroupIsUsedLocally(t *testing.T) {

@@ -423,7 +423,7 @@ paths:
       description: The request waits for a few seconds. Repeat it until the response has no field waiting.
       parameters:
         - {name: topics, in: query, schema: {type: string}, description: "Names separated by commas, in which * matches any characters. The default is all topics."}
-        - {name: force, in: query, schema: {type: boolean}, description: Promote the copies even if they may be incomplete.}
+        - {name: force, in: query, schema: {type: boolean}, description: Promote the copies even if they may be incomplete or a selected topic is refused.}
         - {name: waited_ms, in: query, schema: {type: integer, minimum: 0}, description: The milliseconds since your first attempt.}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Promotion"}}}}
