@@ -26,7 +26,7 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - uses: actions/setup-go@v6
         with:
-          go-version: 1.26.x
+          go-version: 1.27.x
       - run: .ci/run
 
   macos:
@@ -38,6 +38,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: 1.26.x
+          go-version: 1.27.x
       # This is Apple's make, which is GNU make 3.81.
       - run: /usr/bin/make build test TESTFLAGS=-count=1

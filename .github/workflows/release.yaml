@@ -23,7 +23,7 @@ jobs:
         run: test "$GITHUB_REF_NAME" = "v$(cat internal/buildinfo/VERSION)"
       - uses: actions/setup-go@v6
         with:
-          go-version: 1.26.x
+          go-version: 1.27.x
           cache: false
       - run: make release VERSION="${GITHUB_REF_NAME#v}"
       - uses: actions/upload-artifact@v6

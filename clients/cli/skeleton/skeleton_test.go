@@ -43,7 +43,7 @@ func TestSkeletonContainsPluginName(t *testing.T) {
 
 func TestSkeletonWithoutVersionOrCheckoutRequiresNothing(t *testing.T) {
 	p := Plugin{Kind: "storage", Name: "mine"}
-	if got, want := p.fill(goMod), "module example.org/trunkline-plugin-storage-mine\n\ngo 1.26.0\n"; got != want {
+	if got, want := p.fill(goMod), "module example.org/trunkline-plugin-storage-mine\n\ngo 1.27.0\n"; got != want {
 		t.Errorf("go.mod is %q, want %q", got, want)
 	}
 }

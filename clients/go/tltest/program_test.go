@@ -17,7 +17,7 @@ import (
 // standIn returns the files of a tiny module with Trunkline's name, whose server prints a text.
 func standIn(text string) map[string]string {
 	return map[string]string{
-		"go.mod":                          "module " + modulePath + "\ngo 1.26.0\n",
+		"go.mod":                          "module " + modulePath + "\ngo 1.27.0\n",
 		"clients/go/tltest/tltest.go":     "package tltest\n",
 		"server/trunkline-server/main.go": "package main\nfunc main() { print(`" + text + "`) }\n",
 	}
@@ -59,7 +59,7 @@ func newUser(t *testing.T, replace string) string {
 		map[string]string{"v1.2.3.zip": archive.String(), "v1.2.3.mod": standIn("")["go.mod"], "v1.2.3.info": `{"Version":"v1.2.3"}`})
 	writeAll(t, home, map[string]string{
 		"bin/trunkline-server": "#!/bin/sh\nprintf installed\n",
-		"user/go.mod":          "module user\ngo 1.26.0\nrequire " + modulePath + " v1.2.3\n" + replace,
+		"user/go.mod":          "module user\ngo 1.27.0\nrequire " + modulePath + " v1.2.3\n" + replace,
 		"user/user.go":         "package user\nimport _ \"" + modulePath + "/clients/go/tltest\"\n",
 	})
 	for name, value := range map[string]string{
