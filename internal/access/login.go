@@ -26,8 +26,8 @@ func hashToken(token string) string {
 
 // IsNKey reports whether a text is the public nkey of a user.
 func IsNKey(text string) bool {
-	key, err := nkeys.Decode(nkeys.PrefixByteUser, []byte(text))
-	return err == nil && len(key) == 32
+	const ed25519Length = 56 // characters; the keys of other algorithms are longer
+	return len(text) == ed25519Length && nkeys.IsValidPublicUserKey(text)
 }
 
 // Credential identifies one way in which a user logs in. It changes when the secret is replaced.
