@@ -13,14 +13,12 @@ NATS_SURVEYOR := v0.9.11
 NATS_EXPORTER := v0.20.2
 NATS_TOOLS    := $(CURDIR)/bin/tools/nats-$(NATS_CLI)-$(NATS_SURVEYOR)-$(NATS_EXPORTER)
 # The linters for Python with all that they need, and the libraries that our Python code imports.
-PYTHON_PINS := ruff==0.17.8 mypy==2.5.0 ast_serialize==0.13.1 librt==0.17.0 mypy_extensions==1.2.0 pathspec==1.1.1 \
-	typing_extensions==4.16.0 types-grpcio==1.85.0.20261028 types-protobuf==7.37.0.20261223 grpcio==1.86.1 protobuf==7.37.1 \
-	nats-py==2.16.0 confluent-kafka==2.16.2 pytest==9.2.0 iniconfig==2.3.1 packaging==26.4 pluggy==1.7.0 Pygments==2.21.1
+PYTHON_PINS := ruff==0.17.9 mypy==2.5.0 ast_serialize==0.13.1 librt==0.17.0 mypy_extensions==1.2.0 pathspec==1.1.1 \
+	typing_extensions==4.16.0 types-grpcio==1.86.1.20261226 types-protobuf==7.37.0.20261227 grpcio==1.86.1 protobuf==7.37.1 \
+	nats-py==2.17.0 confluent-kafka==2.16.2 pytest==9.2.0 iniconfig==2.3.1 packaging==26.4 pluggy==1.7.0 Pygments==3.0.0
 VENV := bin/tools/python
 # The types of Node's own modules, for the manual's examples.
 NODE_PINS := @types/node@22.20.8 undici-types@6.21.0
-
-VENV_PACKAGES = $(if $(shell python3 -c 'import ensurepip; print(1)' 2>/dev/null),,python3 python3-venv)
 
 # unless-installed returns the packages $(2) if the program $(1) is missing.
 unless-installed = $(if $(shell command -v $(1) 2>/dev/null),,$(2))
@@ -42,7 +40,6 @@ SYSTEM_PACKAGES = $(strip \
 	$(call unless-installed,mkfs.xfs,xfsprogs) \
 	$(ZOOKEEPER_PACKAGES) \
 	$(call unless-installed,etcd,etcd-server) \
-	$(VENV_PACKAGES) \
 	$(if $(wildcard /usr/lib/python3/dist-packages/grpc),,python3-grpcio) \
 	$(if $(wildcard /usr/lib/python3/dist-packages/google/protobuf),,python3-protobuf))
 
@@ -98,7 +95,7 @@ $(STATICCHECK_PROGRAM):
 	GOBIN='$(CURDIR)/$(@D)' $(TOOL_GC) $(GO) install honnef.co/go/tools/cmd/staticcheck@$(STATICCHECK)
 
 python-tools: ## install the pinned Python linters and libraries below bin; needs python3 with venv
-	$(call apt-install,$(VENV_PACKAGES))
 	@[ -x $(VENV)/bin/python3 ] && [ "$$(cat $(VENV)/pins 2>/dev/null)" = '$(PYTHON_PINS)' ] || { \
-		python3 -m venv --clear $(VENV) && $(VENV)/bin/python3 -m pip install -q --disable-pip-version-check --only-binary :all: $(PYTHON_PINS) && \
-		echo '$(PYTHON_PINS)' >$(VENV)/pins; } || { echo 'make $@: this needs Python 3.11 or newer, and a package index for pip' >&2; exit 1; }
+		python3 -c 'import sys; sys.exit(sys.version_info < (3, 15))' && python3 -m venv --clear $(VENV) && \
+		$(VENV)/bin/python3 -m pip install -q --disable-pip-version-check --only-binary :all: $(PYTHON_PINS) && \
+		echo '$(PYTHON_PINS)' >$(VENV)/pins; } || { echo 'make $@: this needs Python 3.15 or newer, and a package index for pip' >&2; exit 1; }

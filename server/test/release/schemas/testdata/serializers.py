@@ -7,7 +7,7 @@ The check reads the second record of each topic, which must have the key and val
 
 import json
 import sys
-from datetime import date, datetime, time, timezone
+from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from typing import Any, NamedTuple
 from uuid import UUID
@@ -26,7 +26,7 @@ from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, Proto
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
 
-WHEN = datetime(2026, 1, 31, 14, 30, 0, 123456, timezone.utc)
+WHEN = datetime(2026, 1, 31, 14, 30, 0, 123456, UTC)
 PRICE = Decimal("-12345678901234567890123456.70")
 CUSTOMER = {"name": "änna <&>"}
 
