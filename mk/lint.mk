@@ -34,8 +34,7 @@ JS_TOOLS := bin/tools/javascript
 # These examples import Node's own modules, so tsc checks them apart from the console, which must not see Node's names.
 NODE_EXAMPLES := trunkline.mjs orders.test.mjs
 NPM_FLAGS     := --loglevel=error --ignore-scripts --no-audit --no-fund
-lint-javascript: ## check the JavaScript of the console and the manual with eslint and tsc; needs npm
-	$(call apt-install,$(if $(shell command -v npm 2>/dev/null),,npm))
+lint-javascript: ## check the JavaScript of the console and the manual with eslint and tsc; needs Node.js 26 with npm
 	@mkdir -p $(JS_TOOLS) && echo 'module tools' >$(JS_TOOLS)/go.mod && cp $(CONSOLE)/lint/* $(CONSOLE)/static/*.js $(JS_TOOLS)
 	@for name in shop.mjs $(NODE_EXAMPLES); do \
 		$(call example,js $$name) >$(JS_TOOLS)/$$name && [ -s $(JS_TOOLS)/$$name ] || exit 1; done

@@ -18,7 +18,7 @@ PYTHON_PINS := ruff==0.17.9 mypy==2.5.0 ast_serialize==0.13.1 librt==0.17.0 mypy
 	nats-py==2.17.0 confluent-kafka==2.16.2 pytest==9.2.0 iniconfig==2.3.1 packaging==26.4 pluggy==1.7.0 Pygments==3.0.0
 VENV := bin/tools/python
 # The types of Node's own modules, for the manual's examples.
-NODE_PINS := @types/node@22.20.8 undici-types@6.21.0
+NODE_PINS := @types/node@26.6.13 undici-types@8.9.0
 
 # unless-installed returns the packages $(2) if the program $(1) is missing.
 unless-installed = $(if $(shell command -v $(1) 2>/dev/null),,$(2))
@@ -48,7 +48,6 @@ RELEASE_PACKAGES = $(strip \
 	$(call unless-installed,mvn,maven) \
 	$(call unless-installed,javac,openjdk-17-jdk-headless) \
 	$(call unless-installed,promtool,prometheus) \
-	$(call unless-installed,npm,npm) \
 	$(call unless-installed,ip,iproute2) \
 	$(call unless-installed,qemu-aarch64-static,qemu-user-static) \
 	$(call unless-installed,chromium,chromium fonts-dejavu-core))
