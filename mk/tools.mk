@@ -25,7 +25,7 @@ unless-installed = $(if $(shell command -v $(1) 2>/dev/null),,$(2))
 
 ZOOKEEPER_PACKAGES = $(call unless-installed,java,openjdk-17-jre-headless) $(if $(wildcard /usr/share/java/zookeeper.jar),,libzookeeper-java)
 C_PACKAGES         = $(call unless-installed,gcc,gcc libc6-dev) $(if $(wildcard /usr/include/librdkafka),,librdkafka-dev)
-BENCH_PACKAGES     = $(strip $(ZOOKEEPER_PACKAGES) $(C_PACKAGES) $(call unless-installed,mvn,maven) $(call unless-installed,javac,openjdk-17-jdk-headless))
+BENCH_PACKAGES     = $(strip $(ZOOKEEPER_PACKAGES) $(C_PACKAGES))
 
 # The missing Debian packages of the second tier.
 SYSTEM_PACKAGES = $(strip \
@@ -45,8 +45,6 @@ SYSTEM_PACKAGES = $(strip \
 
 # Those that the third tier adds.
 RELEASE_PACKAGES = $(strip \
-	$(call unless-installed,mvn,maven) \
-	$(call unless-installed,javac,openjdk-17-jdk-headless) \
 	$(call unless-installed,promtool,prometheus) \
 	$(call unless-installed,ip,iproute2) \
 	$(call unless-installed,qemu-aarch64-static,qemu-user-static) \
