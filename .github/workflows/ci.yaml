@@ -27,6 +27,16 @@ jobs:
       - uses: actions/setup-go@v6
         with:
           go-version: 1.27.x
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      # The builds of actions/setup-python need Ubuntu's newer glibc. uv reads .python-version.
+      - uses: astral-sh/setup-uv@v7
+      - run: uv python install && dirname "$(uv python find --managed-python)" >>"$GITHUB_PATH"
       - run: .ci/run
 
   macos:
