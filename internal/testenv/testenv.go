@@ -34,7 +34,7 @@ func Program(t testing.TB, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
-		Missing(t, "%s is not installed; make test-tools installs it", name)
+		Missing(t, "%s is not installed; run make test-tools, and see the requirements in CONTRIBUTING.md", name)
 	}
 	return path
 }

@@ -28,7 +28,7 @@ func FetchArtifacts(ctx context.Context, name string, project []byte) (string, e
 	}
 	maven, err := exec.LookPath("mvn")
 	if err != nil {
-		return "", errors.New("mvn is not installed; make test-tools installs it")
+		return "", errors.New("mvn is not installed; the tests need Maven 3.10 and JDK 25")
 	}
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return "", err
@@ -44,7 +44,7 @@ func FetchArtifacts(ctx context.Context, name string, project []byte) (string, e
 	}
 	ctx, cancel := context.WithTimeout(ctx, downloadPatience)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, maven, "-q", "-B", "-f", pom, "dependency:copy-dependencies", "-DoutputDirectory="+filepath.Join(fresh, "jars"))
+	cmd := exec.CommandContext(ctx, maven, "-q", "-B", "-f", pom, "validate", "dependency:copy-dependencies", "-DoutputDirectory="+filepath.Join(fresh, "jars"))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("mvn: %w\n%s", err, out)
 	}

@@ -21,7 +21,7 @@ import (
 
 const (
 	// Version is the one in pom.xml.
-	Version = "4.3.1"
+	Version = "4.3.2"
 	// Patience bounds a run of one of Kafka's tools.
 	Patience = 3 * time.Minute
 )

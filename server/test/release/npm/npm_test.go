@@ -36,7 +36,7 @@ const (
 func modules(t *testing.T) (string, error) {
 	npm, err := exec.LookPath("npm")
 	if err != nil {
-		return "", errors.New("npm is not installed; make test-tools installs it")
+		return "", errors.New("npm is not installed; the tests need Node.js 26")
 	}
 	lock, err := os.ReadFile("package-lock.json")
 	if err != nil {
@@ -93,7 +93,7 @@ func tools(t *testing.T) (node, dir string) {
 	t.Helper()
 	node, err := exec.LookPath("node")
 	if err != nil {
-		harness.Missing(t, "node is not installed; make test-tools installs it")
+		harness.Missing(t, "node is not installed; the tests need Node.js 26")
 	}
 	dir, err = modules(t)
 	if err != nil {
