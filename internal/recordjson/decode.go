@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"maps"
@@ -25,10 +27,10 @@ type optional[T any] struct {
 	value   *T // nil: null
 }
 
-// UnmarshalJSON is called for null, too.
-func (o *optional[T]) UnmarshalJSON(text []byte) error {
+// UnmarshalJSONFrom is called for null, too. It reads from the line's decoder, so that an error names the field.
+func (o *optional[T]) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	o.present = true
-	return json.Unmarshal(text, &o.value)
+	return jsonv2.UnmarshalDecode(d, &o.value)
 }
 
 // recordLine is a record in the protocol's JSON. Its offset and partition are ignored, because it is published as new.

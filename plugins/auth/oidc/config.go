@@ -2,7 +2,8 @@ package oidc
 
 import (
 	"cmp"
-	"encoding/json"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"slices"
@@ -39,13 +40,13 @@ type Provider struct {
 // List is a list of strings. In JSON, a single string needs no brackets.
 type List []string
 
-// UnmarshalJSON implements json.Unmarshaler.
-func (l *List) UnmarshalJSON(text []byte) error {
-	if len(text) > 0 && text[0] == '"' {
+// UnmarshalJSONFrom reads from the configuration's decoder, so that an error names the field.
+func (l *List) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	if d.PeekKind() == '"' {
 		*l = List{""}
-		return json.Unmarshal(text, &(*l)[0])
+		return json.UnmarshalDecode(d, &(*l)[0])
 	}
-	return json.Unmarshal(text, (*[]string)(l))
+	return json.UnmarshalDecode(d, (*[]string)(l))
 }
 
 // Check validates a configuration, without reading files or contacting providers.
