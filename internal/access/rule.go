@@ -169,6 +169,11 @@ func (s *Set) Decide(user string, action Action, on Resource) Decision {
 	}
 	n := needOf(action, on.Kind)
 	d := s.decide(u, n, on)
+	if d.Allowed && on.Kind == "topic" && action.own() == Consume {
+		if denial := s.subjectDenial(u, n, on.Name, s.recorded); denial != nil {
+			return Decision{Rule: denial}
+		}
+	}
 	if d.Rule == nil && n.onCluster != "" {
 		if wide := s.decide(u, need{operation: n.onCluster}, Cluster()); wide.Allowed {
 			return wide
@@ -282,6 +287,9 @@ func (s *Set) Refusal(user string, action Action, on Resource) *errcode.Error {
 	action = action.own()
 	what := fmt.Sprintf("user %s lacks the permission %s on %.256s", user, action, on)
 	switch {
+	case d.Rule != nil && on.Kind == "topic" && !d.Rule.reaches(on):
+		return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("a rule denies %.256s, which it records; "+
+			"an administrator removes that rule, or records the subject in another topic", d.Rule.On))
 	case d.Rule != nil:
 		return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("a rule denies it, which trunkline acl ls %s shows", user))
 	case d.Reason != noRule:

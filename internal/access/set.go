@@ -25,6 +25,8 @@ type Set struct {
 	withPassword *tree // by name
 	everybody    *User // has the rules of Everybody, and is in no tree; may be nil
 	admins       int   // those that can log in
+
+	recorded func(pattern string) []string // see WithSubjects; may be nil
 }
 
 // NewSet returns a set. The users must not be changed afterwards.

@@ -51,7 +51,7 @@ func (b *Broker) poolOptions() pluginpool.Options {
 func (b *Broker) addParts(source pluginSource) {
 	b.levels = &Levels{peers: b.peers, data: b.Data()}
 	b.metadata = &topicStore{peers: b.peers, pool: source, log: b.log}
-	b.users = &Users{peers: b.peers, levels: b.levels, metadata: b.metadata, data: b.Data(), log: b.log}
+	b.users = &Users{peers: b.peers, levels: b.levels, metadata: b.metadata, topics: b.topics, data: b.Data(), log: b.log}
 	b.links = &Links{topics: b.topics, peers: b.peers, levels: b.levels, metadata: b.metadata, changes: b.changes, log: b.log, refence: b.refenceLocked}
 	b.plugins = &Plugins{peers: b.peers, metadata: b.metadata, pool: b.pool, source: source, called: b.called, data: b.Data()}
 	b.tiering = b.newTiering()

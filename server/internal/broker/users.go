@@ -19,6 +19,7 @@ type Users struct {
 	peers    *Peers
 	levels   *Levels
 	metadata *topicStore
+	topics   *Table
 	data     *datadir.Dir
 	log      *slog.Logger
 
@@ -31,7 +32,7 @@ func (us *Users) Current() *access.Set {
 	if set.IsEmpty() && us.data.HasUsers() {
 		return access.OnlyLocal
 	}
-	return set
+	return set.WithSubjects(us.topics.RecordedSubjects)
 }
 
 // read returns the users that the store has now.

@@ -76,6 +76,50 @@ func (s *Service) SetAccess(users *access.Set, change access.Change) {
 	}
 }
 
+// recordings notices the topics that record other subjects than before, because deny rules may then apply to them.
+type recordings struct {
+	svc      *Service
+	subjects map[string]string // the setting subjects, by topic name
+	altered  uint64            // the number of alterations that update has seen
+}
+
+// update checks the altered topics, and those that were created or deleted. With isAnyChanged, it checks all topics.
+func (r *recordings) update(createdOrDeleted []string, isAnyChanged bool) {
+	table := r.svc.opt.Broker.Topics()
+	altered, next, ok := table.Altered(r.altered)
+	r.altered = next
+	names := slices.Concat(createdOrDeleted, altered)
+	if isAnyChanged || !ok {
+		clear(r.subjects)
+		for _, t := range table.All() {
+			names = append(names, t.Meta.Name)
+		}
+	}
+	var changed []string
+	for _, name := range names {
+		switch t := table.Lookup([]byte(name)); {
+		case t == nil || t.Set.Subjects == "":
+			delete(r.subjects, name)
+		case t.Set.Subjects != r.subjects[name]:
+			r.subjects[name] = t.Set.Subjects
+			changed = append(changed, t.Set.Patterns()...)
+		}
+	}
+	if len(changed) > 0 {
+		r.svc.reviewDenied(changed)
+	}
+}
+
+// reviewDenied applies the rules again for the users who may not consume some of the subjects.
+func (s *Service) reviewDenied(subjects []string) {
+	s.applying.Lock()
+	defer s.applying.Unlock()
+	users := s.users.Load()
+	if denied := users.DeniedAny(subjects); len(denied) > 0 {
+		s.SetAccess(users, access.Change{Users: denied})
+	}
+}
+
 // refusal returns the error for a subscription that may receive nothing. A group reads for all its members, so a queue
 // subscription needs every name that its pattern matches.
 func (s *Subscription) refusal(check func(Action, ...Resource) *errcode.Error) *errcode.Error {

@@ -24,7 +24,7 @@ func (s *Service) applyUsers() {
 	defer s.applying.Unlock()
 	users := s.opt.Broker.Users().Current()
 	anonymous := s.tuned.Load().Anonymous
-	if anonymous == s.gate.Anonymous() && (users.IsEmpty() || users == s.users.Load()) {
+	if anonymous == s.gate.Anonymous() && (users.IsEmpty() || users.HasUsersOf(s.users.Load())) {
 		return
 	}
 	change := s.gate.Update(users, anonymous) // first, so that a client learns that its login has ended, and not only its rights

@@ -80,6 +80,7 @@ func (w *watchers) reportSubjects(t *broker.Topic) {
 // counts as new.
 func (s *Service) watchTopics(ctx context.Context) {
 	known := map[string]string{} // topic ids by name
+	recordings := recordings{svc: s, subjects: map[string]string{}}
 	look := func(t *broker.Topic) {
 		name := []byte(t.Meta.Name)
 		if known[t.Meta.Name] == t.Meta.ID || t.Set.IsKept {
@@ -95,6 +96,7 @@ func (s *Service) watchTopics(ctx context.Context) {
 	}
 	for seen, first := uint64(0), true; ; first = false {
 		names, next, changed, ok := s.opt.Broker.Topics().Changed(seen)
+		recordings.update(names, first || !ok)
 		if first || !ok {
 			before := known
 			known = make(map[string]string, len(before))

@@ -11,6 +11,7 @@ import (
 func init() {
 	maps.Copy(scenarios, map[string]func(*world){
 		"a wildcard delivers only what is allowed":          wildcards,
+		"a denied subject closes the topic that records it": deniedSubjects,
 		"inboxes and the API are private":                   privateSubjects,
 		"replies need no rule, except below other prefixes": replies,
 		"a publish creates no topic without the permission": noNewTopic,
@@ -56,6 +57,24 @@ func wildcards(w *world) {
 	w.lacks(w.refused(w.with("consume topic:wild.>"), "the topic that stores wild.kept.*", "SUB wild.kept.*@earliest 1"), "wildlog")
 	w.allowed(w.with("consume topic:>"), "-ERR", "GET __groups")
 	w.allowed(w.with("consume topic:>"), "UNKNOWN_TOPIC", "FETCH __groups/0@0")
+}
+
+func deniedSubjects(w *world) {
+	w.do(stream("till", `,"allow_direct":true`), "SEND till.cards "+treasure, consumer("till", "c", ""), "TOPIC CREATE tilllater subjects=tilllog")
+	u := w.with("consume,create,produce topic:>", "consume,create group:>", "consume topic:till.cards deny=true", "consume topic:safe deny=true")
+	for _, command := range []string{
+		"GET till", "FETCH till/0@0", "SUB till@earliest 1", "SUB till workers 1", "SUB * workers 1",
+		api("STREAM.MSG.GET.till", `{"seq":1}`), api("DIRECT.GET.till", `{"seq":1}`), api("CONSUMER.MSG.NEXT.till.c", "1"),
+		consumer("till", "d", ""), api("STREAM.CREATE.tillcopy", `{"name":"tillcopy","sources":[{"name":"till"}]}`),
+	} {
+		w.lacks(w.refused(u, "", command), treasure)
+	}
+	w.allowed(u, "till.cards", "ACL TEST "+u.name+" consume topic:till")
+
+	c := w.dial(u)
+	c.expect("SUB tilllater@earliest 1", "+OK")
+	w.do("TOPIC ALTER tilllater subjects=tilllog,safe")
+	c.until("NOT_ALLOWED")
 }
 
 func privateSubjects(w *world) {
