@@ -28,7 +28,8 @@ const (
 type jsonCodec []source
 
 func (jsonCodec) decode(j *job, payload []byte) (_ string, err error) {
-	if j.grow(len(payload)) {
+	const scratchFactor = 5 // json.Compact first writes into a buffer of its own, which grows in small steps
+	if j.grow(len(payload)) && j.charge(scratchFactor*len(payload)) {
 		j.out, err = appendCompact(j.out, payload)
 	}
 	return "", err
