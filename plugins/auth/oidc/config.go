@@ -2,8 +2,7 @@ package oidc
 
 import (
 	"cmp"
-	"encoding/json/jsontext"
-	"encoding/json/v2"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -40,13 +39,13 @@ type Provider struct {
 // List is a list of strings. In JSON, a single string needs no brackets.
 type List []string
 
-// UnmarshalJSONFrom reads from the configuration's decoder, so that an error names the field.
-func (l *List) UnmarshalJSONFrom(d *jsontext.Decoder) error {
-	if d.PeekKind() == '"' {
+// UnmarshalJSON implements json.Unmarshaler.
+func (l *List) UnmarshalJSON(text []byte) error {
+	if len(text) > 0 && text[0] == '"' {
 		*l = List{""}
-		return json.UnmarshalDecode(d, &(*l)[0])
+		return json.Unmarshal(text, &(*l)[0])
 	}
-	return json.UnmarshalDecode(d, (*[]string)(l))
+	return json.Unmarshal(text, (*[]string)(l))
 }
 
 // Check validates a configuration, without reading files or contacting providers.
