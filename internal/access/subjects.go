@@ -18,7 +18,7 @@ func (s *Set) HasUsersOf(other *Set) bool {
 	return s != nil && other != nil && s.byName == other.byName && s.everybody == other.everybody
 }
 
-// DeniedAny returns the users for whom a rule denies consuming some of the subjects.
+// DeniedAny returns the users that a rule keeps from consuming some of the subjects.
 func (s *Set) DeniedAny(subjects []string) (names []string) {
 	lookup := func(string) []string { return subjects }
 	for _, u := range s.Users() {

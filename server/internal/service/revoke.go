@@ -110,7 +110,7 @@ func (r *recordings) update(createdOrDeleted []string, isAnyChanged bool) {
 	}
 }
 
-// reviewDenied applies the rules again for the users who may not consume some of the subjects.
+// reviewDenied applies the rules again for the users that may not consume some of the subjects.
 func (s *Service) reviewDenied(subjects []string) {
 	s.applying.Lock()
 	defer s.applying.Unlock()
