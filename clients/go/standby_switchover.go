@@ -322,8 +322,9 @@ func (s *switcher) check(move switchover.Move) (reasons []string, _ error) {
 
 // lacksComparison reports whether a primary that has returned after a forced promotion has yet to report its differences.
 func (s *switcher) lacksComparison() bool {
-	isSplit := s.target.state().Role == switchover.Primary && s.other.state().Role == switchover.Primary
-	return isSplit && (!s.other.hasCheckedSince(s.begin) || len(s.other.mirror.Standby.Pending) > 0)
+	other := s.other.state().Role
+	isSuperseded := s.target.state().Role == switchover.Primary && (other == switchover.Primary || other == switchover.Fenced)
+	return isSuperseded && (!s.other.hasCheckedSince(s.begin) || len(s.other.mirror.Standby.Pending) > 0)
 }
 
 // inactiveWarnings names the topics of the target that the other cluster did not have after a failover.

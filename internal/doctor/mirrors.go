@@ -81,6 +81,9 @@ func (d *Report) roles(m *answer.Mirror) (areSettled bool) {
 	const repeat = "unless it is still running, repeat trunkline mirror switchover at the cluster that is to become the primary"
 	const orAbandon = repeat + ", or add --abandon"
 	switch role, peer := switchover.Role(m.Standby.Role), switchover.Role(m.Standby.PeerRole); {
+	case role == switchover.Fenced && peer == switchover.Primary:
+		d.Fail("mirrors", "run trunkline mirror switchover at the other cluster, which makes this cluster its standby",
+			"%s: the other cluster was promoted, so this cluster refuses writes", m.Name)
 	case role == switchover.Fenced:
 		d.Fail("mirrors", orAbandon, "%s: a switchover has fenced this cluster, so it refuses writes", m.Name)
 	case role == switchover.Standby && peer == switchover.Fenced:

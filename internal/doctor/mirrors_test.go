@@ -54,6 +54,7 @@ func TestMirrorReportsRoles(t *testing.T) {
 		"primary":        {answer.Mirror{State: "idle"}, answer.Standby{Role: "primary", PeerRole: "standby"}, "ok m is idle"},
 		"lost standby":   {answer.Mirror{Error: "e"}, answer.Standby{Role: "primary"}, "warn m cannot check the other cluster: e"},
 		"fenced":         {answer.Mirror{}, answer.Standby{Role: "fenced"}, "fail m: a switchover has fenced this cluster"},
+		"superseded":     {answer.Mirror{}, answer.Standby{Role: "fenced", PeerRole: "primary"}, "fail m: the other cluster was promoted"},
 		"fenced source":  {answer.Mirror{}, answer.Standby{Role: "standby", PeerRole: "fenced"}, "fail m: a switchover has fenced the primary"},
 		"promoting":      {answer.Mirror{}, answer.Standby{Role: "promoting"}, "fail m: a switchover is incomplete"},
 		"not demoted":    {answer.Mirror{}, answer.Standby{Role: "primary", PeerRole: "fenced"}, "warn m: a switchover is incomplete"},

@@ -86,10 +86,15 @@ func (s State) Apply(step Step) (State, error) {
 }
 
 // Follow returns the state of a cluster that has read its source's state. A standby takes the term of its primary, so that
-// its forced promotion counts as the later one, even if it cannot reach the primary then.
+// its forced promotion counts as the later one, even if it cannot reach the primary then. A primary whose source
+// was promoted later fences itself, as the command would.
 func (s State) Follow(source State) State {
-	if s.Role == Standby && source.Role == Primary {
-		s.Term = max(s.Term, source.Term)
+	switch {
+	case source.Role != Primary || source.Term <= s.Term:
+	case s.Role == Standby:
+		s.Term = source.Term
+	case s.Role == Primary:
+		return State{Fenced, source.Term}
 	}
 	return s
 }

@@ -30,6 +30,11 @@ func TestStandbyThatIsForcedWithoutItsPrimaryCountsAsPromotedLast(t *testing.T) 
 			t.Errorf("%v beside %v: %v", forced, other, err)
 		}
 	}
+	for source, want := range map[State]State{{Primary, 2}: {Fenced, 2}, {Primary, 1}: {Primary, 1}, {Standby, 2}: {Primary, 1}} {
+		if got := (State{Primary, 1}).Follow(source); got != want {
+			t.Errorf("a primary whose source is %v becomes %v, want %v", source, got, want)
+		}
+	}
 	if got := (State{Standby, 1}).Follow(State{Fenced, 2}); got.Term != 1 {
 		t.Errorf("the standby has declined the switchover: %v", got)
 	}

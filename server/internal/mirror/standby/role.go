@@ -31,9 +31,11 @@ func (s *standby) isSplit() bool {
 	return s.link.Role == switchover.Primary && (peer.Role == switchover.Primary || lacksEntry)
 }
 
-// isSuperseded reports whether this cluster is the former primary of a split.
+// isSuperseded reports whether this cluster is a former primary that does not rejoin yet. It fences itself, unless both
+// clusters were promoted in the same term.
 func (s *standby) isSuperseded() bool {
-	return s.isSplit() && s.peer().Role != "" && s.peer().Term >= s.link.Term
+	wasPrimary := s.link.Role == switchover.Primary || s.link.Role == switchover.Fenced
+	return wasPrimary && s.peer().Role == switchover.Primary && s.peer().Term >= s.link.Term
 }
 
 const resumeAdvice = "; nothing is copied or deleted, because the standby may have what the source has lost; " +
@@ -182,8 +184,12 @@ func (s *standby) completeReport(report *mirroring.Report, topics []*mirror.Topi
 	d.Pending = slices.Clone(s.handover.pending)
 	switch {
 	case s.isSuperseded():
-		report.Warnings = append(report.Warnings, "the source was promoted, and both clusters accept writes; "+
-			"make this cluster the standby with trunkline mirror switchover at the source")
+		effect := "this cluster refuses writes"
+		if s.isSplit() {
+			effect = "both clusters accept writes"
+		}
+		report.Warnings = append(report.Warnings, "the source was promoted, and "+effect+
+			"; make this cluster the standby with trunkline mirror switchover at the source")
 	case s.isSplit():
 		text := "the former primary runs, and both clusters accept writes; make it the standby with trunkline mirror switchover " + s.config.Name
 		if d.PeerRole == "" {

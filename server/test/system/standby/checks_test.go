@@ -96,8 +96,9 @@ func TestNewPrimaryDoesNotAdviseDeletingATopicThatTheFormerPrimaryHasReplaced(t 
 	p := start(t)
 	p.atPrimary("trunkline pub t 1")
 	p.link()
+	p.primary.Kill()
 	p.run("trunkline mirror promote primary --force")
-	p.atPrimary("trunkline topic rm t --yes; trunkline pub t 2")
+	p.restartCutOff("trunkline topic rm t --yes; trunkline pub t 2")
 	out, _ := p.try("trunkline mirror switchover primary; true") // it lists the differences
 	if !strings.Contains(out, "does not continue") {
 		t.Fatalf("the switchover prints:\n%s", out)

@@ -141,8 +141,7 @@ func TestTopicsThatAFailoverLeavesOutAreNamedAndYieldTheirNames(t *testing.T) {
 	p.link()
 	p.primary.Kill()
 	p.run("trunkline mirror promote primary --force; trunkline topic rm X --yes; trunkline topic rm R --yes; trunkline pub R new")
-	p.primary.Restart()
-	p.atPrimary("trunkline pub Y only-in-old")
+	p.restartCutOff("trunkline pub Y only-in-old")
 	out := p.run("trunkline mirror switchover primary --dry-run", "exit with 1", "sub Y/0@0", "sub R/0@0", "may have been copied and processed")
 	if strings.Contains(out, "checks have passed") || strings.Contains(out, "needs an entry") {
 		t.Error(out)

@@ -83,6 +83,17 @@ func TestSwitchoverNeedsTheWayBackAndAllTopics(t *testing.T) {
 	p.run("trunkline topic rm u --yes; ! trunkline mirror switchover primary --wait 2s; trunkline pub t more -s $PRIMARY")
 }
 
+// restartCutOff starts the former primary, which reaches the new primary only after it has run a command.
+func (p *pair) restartCutOff(command string) {
+	p.t.Helper()
+	p.standby.Term()
+	p.primary.Restart()
+	p.atPrimary(command)
+	p.standby.Restart()
+	p.configurePrimary(`mirrors: [{name: standby, trunkline: "standby.example.com:8765"}]`) // its port has changed
+	p.eventually("trunkline mirror info standby --json -s $PRIMARY", `"role":"fenced"`)
+}
+
 func TestReturningPrimaryReportsItsDifferencesAndFollowsOnlyEqualLogs(t *testing.T) {
 	p := start(t)
 	p.atPrimary("trunkline topic create t --set partitions=2; trunkline pub t/0 1; trunkline pub t/1 1")
@@ -91,9 +102,9 @@ func TestReturningPrimaryReportsItsDifferencesAndFollowsOnlyEqualLogs(t *testing
 	p.primary.Kill()
 	p.run("trunkline mirror promote primary --force", "accepts writes until it is fenced")
 	p.run("trunkline pub t/1 new; trunkline pub same 2")
-	p.primary.Restart()
-	p.atPrimary("trunkline pub t/1 stranded; trunkline pub only 1; trunkline topic trim cut/0@1 --yes")
-	p.eventually("trunkline mirror info standby -s $PRIMARY", "trunkline sub t/1@1 --exit --json", "both clusters accept writes")
+	p.restartCutOff("trunkline pub t/1 stranded; trunkline pub only 1; trunkline topic trim cut/0@1 --yes")
+	p.eventually("trunkline mirror info standby -s $PRIMARY", "trunkline sub t/1@1 --exit --json", "this cluster refuses writes")
+	p.run("! trunkline pub t/1 late -s $PRIMARY", "read-only")
 	out := p.run("! trunkline mirror switchover primary", "sub t/1@1", "sub only/0@0", "has deleted records that the new primary still has")
 	if strings.Contains(out, "t/0@") || strings.Contains(out, "difference: topic same") || strings.Contains(out, "kept: ") {
 		t.Error(out)
