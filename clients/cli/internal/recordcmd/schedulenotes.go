@@ -27,12 +27,18 @@ func streamOf(ctx context.Context, c *trunkline.Client, topics []trunkline.Topic
 	return stream, config
 }
 
+// maxAge returns the age at which a stream removes its messages, or 0.
+func maxAge(config map[string]any) time.Duration {
+	number, _ := config["max_age"].(json.Number)
+	age, _ := number.Int64()
+	return time.Duration(age)
+}
+
 // noteMaxAge warns that a stream removes its schedules at some age.
 func (cs *commands) noteMaxAge(stream string, config map[string]any) {
-	number, _ := config["max_age"].(json.Number)
-	if age, _ := number.Int64(); age > 0 {
+	if age := maxAge(config); age > 0 {
 		cs.shell.Note("a repeating schedule ends after %s, which is the retention of %s; trunkline topic alter %[2]s --set retention.time=-1 lifts that limit",
-			address.FormatDuration(time.Duration(age)), stream)
+			address.FormatDuration(age), stream)
 	}
 }
 
