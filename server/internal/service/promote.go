@@ -101,7 +101,7 @@ func (a mirrorAdmin) choose(m *answer.Mirror, r request.Promote, result *answer.
 				fmt.Sprintf("topic %s is not copied: %s", t.Name, cmp.Or(t.Error, t.Pending)), "name only the other topics")
 		case getsNoCopy && !r.Force:
 			return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s is not copied: %s", t.Name, cmp.Or(t.Error, t.Pending)),
-				"trunkline mirror info shows why; remove the cause, name only the other topics, or promote without it with --force")
+				"trunkline mirror promote leaves it out only if you name the other topics, or add --force")
 		case getsNoCopy:
 			result.Warnings = append(result.Warnings, aboutTopic(t.Name, "it is not copied: "+cmp.Or(t.Error, t.Pending))...)
 		case t.State == answer.MirrorStopped && !r.Force:
