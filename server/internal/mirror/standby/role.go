@@ -131,7 +131,7 @@ func (s *standby) nextLink() (next switchover.Link, isDecided bool) {
 			Source: s.peer().State, IsSourceUndecided: found.IsUndecided, HasTopics: s.own.Cluster.HasTopics, SourceHasTopics: found.HasTopics,
 		}.FirstState()
 	}
-	if next.Peer == "" || next.Role == switchover.Primary { // a primary accepts a new standby
+	if next.Peer == "" || s.link.Role == switchover.Primary { // a primary accepts a new standby, also one that fences it
 		next.Peer = found.ID
 		next.Generation = found.Generation
 	}

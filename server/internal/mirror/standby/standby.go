@@ -195,7 +195,7 @@ func (s *standby) sourceParts() []string {
 	switch {
 	case s.link.Role.Follows():
 		return allParts
-	case s.isSplit():
+	case s.isSplit(), s.isSuperseded():
 		return []string{backup.PartTopics, backup.PartLogs}
 	}
 	return nil
