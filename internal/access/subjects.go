@@ -15,7 +15,10 @@ func (s *Set) WithSubjects(recorded func(pattern string) []string) *Set {
 
 // HasUsersOf reports whether two sets share all their users and rules.
 func (s *Set) HasUsersOf(other *Set) bool {
-	return s != nil && other != nil && s.byName == other.byName && s.everybody == other.everybody
+	if s == nil || other == nil {
+		return s == other
+	}
+	return s.byName == other.byName && s.everybody == other.everybody
 }
 
 // DeniedAny returns the users that a rule keeps from consuming some of the subjects.

@@ -176,7 +176,7 @@ func (tt *Table) Matching(pattern string) []*Topic {
 // RecordedSubjects returns the subjects that the topics of Matching record.
 func (tt *Table) RecordedSubjects(pattern string) (subjects []string) {
 	for _, t := range tt.Matching(pattern) {
-		subjects = append(subjects, t.Set.Patterns()...)
+		subjects = append(subjects, t.RecordedSubjects()...)
 	}
 	return subjects
 }

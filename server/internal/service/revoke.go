@@ -79,8 +79,8 @@ func (s *Service) SetAccess(users *access.Set, change access.Change) {
 // recordings notices the topics that record other subjects than before, because deny rules may then apply to them.
 type recordings struct {
 	svc      *Service
-	subjects map[string]string // the setting subjects, by topic name
-	altered  uint64            // the number of alterations that update has seen
+	subjects map[string][]string // by topic name
+	altered  uint64              // the number of alterations that update has seen
 }
 
 // update checks the altered topics, and those that were created or deleted. With isAnyChanged, it checks all topics.
@@ -97,12 +97,16 @@ func (r *recordings) update(createdOrDeleted []string, isAnyChanged bool) {
 	}
 	var changed []string
 	for _, name := range names {
-		switch t := table.Lookup([]byte(name)); {
-		case t == nil || t.Set.Subjects == "":
+		var subjects []string
+		if t := table.Lookup([]byte(name)); t != nil {
+			subjects = t.RecordedSubjects()
+		}
+		switch {
+		case subjects == nil:
 			delete(r.subjects, name)
-		case t.Set.Subjects != r.subjects[name]:
-			r.subjects[name] = t.Set.Subjects
-			changed = append(changed, t.Set.Patterns()...)
+		case !slices.Equal(subjects, r.subjects[name]):
+			r.subjects[name] = subjects
+			changed = append(changed, subjects...)
 		}
 	}
 	if len(changed) > 0 {

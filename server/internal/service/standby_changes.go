@@ -202,7 +202,7 @@ func (f *changeFeed) confirmFence(ctx context.Context) error {
 
 func (f *changeFeed) collectUsers(into *backup.Changes) {
 	users := f.svc.opt.Broker.Users().Current()
-	if !slices.Contains(f.parts, backup.PartUsers) || f.hasUsers && users == f.users {
+	if !slices.Contains(f.parts, backup.PartUsers) || f.hasUsers && users.HasUsersOf(f.users) {
 		return
 	}
 	f.users = users

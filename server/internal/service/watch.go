@@ -80,7 +80,7 @@ func (w *watchers) reportSubjects(t *broker.Topic) {
 // counts as new.
 func (s *Service) watchTopics(ctx context.Context) {
 	known := map[string]string{} // topic ids by name
-	recordings := recordings{svc: s, subjects: map[string]string{}}
+	recordings := recordings{svc: s, subjects: map[string][]string{}}
 	look := func(t *broker.Topic) {
 		name := []byte(t.Meta.Name)
 		if known[t.Meta.Name] == t.Meta.ID || t.Set.IsKept {

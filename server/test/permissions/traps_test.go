@@ -69,6 +69,8 @@ func deniedSubjects(w *world) {
 	} {
 		w.lacks(w.refused(u, "", command), treasure)
 	}
+	w.do(stream("tillin", `,"subject_transform":{"src":"tillin.*","dest":"vault.$1"}`), "SEND tillin.cards "+treasure)
+	w.refused(w.with("consume topic:>", "consume topic:vault.cards deny=true"), "vault.cards", "GET tillin")
 	w.allowed(u, "till.cards", "ACL TEST "+u.name+" consume topic:till")
 
 	c := w.dial(u)
