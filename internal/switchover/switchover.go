@@ -128,6 +128,9 @@ func Next(target, other State) (Move, error) {
 	case Rejoining: // the previous switchover is completed first
 		return Move{Step{Finish, target.Term}, true}, nil
 	}
+	if other.Role == Primary && other.Term >= target.Term {
+		return Move{}, ErrSuperseded
+	}
 	return Move{}, ErrOpposite
 }
 

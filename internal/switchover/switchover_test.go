@@ -10,11 +10,12 @@ func TestNextRefusesStatesThatNeedAnOperator(t *testing.T) {
 		target, other State
 		want          error
 	}{
-		"the target is fenced":        {State{Fenced, 1}, State{Standby, 0}, ErrOpposite},
-		"the target has returned":     {State{Primary, 0}, State{Primary, 1}, ErrSuperseded},
-		"both were forced":            {State{Primary, 1}, State{Primary, 1}, ErrSuperseded},
-		"no primary":                  {State{Standby, 0}, State{Standby, 0}, ErrNoPrimary},
-		"a fence for a later primary": {State{Primary, 1}, State{Fenced, 2}, ErrSuperseded},
+		"the target is fenced":         {State{Fenced, 1}, State{Standby, 0}, ErrOpposite},
+		"the target has returned":      {State{Primary, 0}, State{Primary, 1}, ErrSuperseded},
+		"the target has fenced itself": {State{Fenced, 1}, State{Primary, 1}, ErrSuperseded},
+		"both were forced":             {State{Primary, 1}, State{Primary, 1}, ErrSuperseded},
+		"no primary":                   {State{Standby, 0}, State{Standby, 0}, ErrNoPrimary},
+		"a fence for a later primary":  {State{Primary, 1}, State{Fenced, 2}, ErrSuperseded},
 	} {
 		if move, err := Next(row.target, row.other); !errors.Is(err, row.want) {
 			t.Errorf("%s: got %v and %v, want %v", name, move, err, row.want)
