@@ -22,7 +22,7 @@ const (
 type raftServer interface {
 	MemberID() types.ID
 	Leader() types.ID
-	Process(context.Context, *raftpb.Message) error
+	Process(context.Context, raftpb.Message) error
 }
 
 // awaitFirstSync keeps a new leader from stepping down for graceTime.
@@ -37,8 +37,7 @@ func awaitFirstSync(ctx context.Context, s raftServer, members []*membership.Mem
 		}
 		for _, m := range members {
 			if m.ID != s.MemberID() { // without a term, Raft accepts it in the present one
-				response := &raftpb.Message{Type: new(raftpb.MsgHeartbeatResp), From: new(uint64(m.ID)), To: new(uint64(s.MemberID()))}
-				_ = s.Process(ctx, response) // the next one may pass
+				_ = s.Process(ctx, raftpb.Message{Type: raftpb.MsgHeartbeatResp, From: uint64(m.ID), To: uint64(s.MemberID())}) // the next one may pass
 			}
 		}
 	}

@@ -17,7 +17,7 @@ type silentCluster struct{ *raft.RawNode }
 
 func (silentCluster) MemberID() types.ID { return 1 }
 func (c silentCluster) Leader() types.ID { return types.ID(c.BasicStatus().Lead) }
-func (c silentCluster) Process(_ context.Context, m *raftpb.Message) error {
+func (c silentCluster) Process(_ context.Context, m raftpb.Message) error {
 	c.Tick() // twice in each gracePause, as in etcd
 	return c.Step(m)
 }
@@ -25,19 +25,18 @@ func (c silentCluster) Process(_ context.Context, m *raftpb.Message) error {
 func TestNewLeaderOutlastsASlowSyncButCommitsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := raft.NewMemoryStorage()
-		first := &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: &raftpb.ConfState{Voters: []uint64{1, 2, 3}}}
-		_ = log.ApplySnapshot(&raftpb.Snapshot{Metadata: first}) // the log is empty
+		first := raftpb.SnapshotMetadata{Index: 1, Term: 1, ConfState: raftpb.ConfState{Voters: []uint64{1, 2, 3}}}
+		_ = log.ApplySnapshot(raftpb.Snapshot{Metadata: first}) // the log is empty
 		node, err := raft.NewRawNode(&raft.Config{ID: 1, ElectionTick: 10, HeartbeatTick: 1, Storage: log, MaxInflightMsgs: 1, CheckQuorum: true})
 		if err != nil || node.Campaign() != nil {
 			t.Fatal(err)
 		}
 		node.Advance(node.Ready())
-		vote := &raftpb.Message{Type: new(raftpb.MsgVoteResp), From: new(uint64(2)), To: new(uint64(1)), Term: node.BasicStatus().Term}
-		_ = node.Step(vote) // checked below
+		_ = node.Step(raftpb.Message{Type: raftpb.MsgVoteResp, From: 2, To: 1, Term: node.BasicStatus().Term}) // checked below
 		c := silentCluster{node}
 		begin := time.Now()
 		awaitFirstSync(t.Context(), c, []*membership.Member{{ID: 1}, {ID: 2}, {ID: 3}})
-		if c.Leader() != 1 || time.Since(begin) < graceTime || node.BasicStatus().GetCommit() > 1 {
+		if c.Leader() != 1 || time.Since(begin) < graceTime || node.BasicStatus().Commit > 1 {
 			t.Errorf("after %v: %+v", time.Since(begin), node.BasicStatus())
 		}
 		for range 20 {
