@@ -22,7 +22,7 @@ func TestWrongVotersAreRejected(t *testing.T) {
 		"cluster: {secret_file: s, voters: [a]}":                         "write HOST:PORT",
 		"cluster: {secret_file: s, voters: [a:1]}\netcd: {servers: e:1}": "one metadata store",
 		"cluster: {secret_file: s, voters: [1@a:1]}":                     "write only HOST:PORT of the client port, as in a:1",
-		"metadata: quorum":                                               "write --voters",
+		"metadata: quorum": "write --voters",
 	} {
 		if _, err := load(t, file, nil, nil); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: %v", file, err)
