@@ -25,6 +25,7 @@ type Set struct {
 	withPassword *tree // by name
 	everybody    *User // has the rules of Everybody, and is in no tree; may be nil
 	admins       int   // those that can log in
+	restricted   int   // users with deny rules of their own
 
 	recorded func(pattern string) []string // see WithSubjects; may be nil
 }
@@ -69,6 +70,9 @@ func (s *Set) index(u *User) {
 	if u.CanAdminister() {
 		s.admins++
 	}
+	if u.hasDenial() {
+		s.restricted++
+	}
 }
 
 func (s *Set) unindex(u *User) {
@@ -80,6 +84,9 @@ func (s *Set) unindex(u *User) {
 	}
 	if u.CanAdminister() {
 		s.admins--
+	}
+	if u.hasDenial() {
+		s.restricted--
 	}
 }
 

@@ -23,6 +23,9 @@ func (s *Set) HasUsersOf(other *Set) bool {
 
 // DeniedAny returns the users that a rule keeps from consuming some of the subjects.
 func (s *Set) DeniedAny(subjects []string) (names []string) {
+	if s.IsEmpty() || s.restricted == 0 && !s.everybody.hasDenial() {
+		return nil
+	}
 	lookup := func(string) []string { return subjects }
 	for _, u := range s.Users() {
 		if s.subjectDenial(u, needOf(Consume, "topic"), "", lookup) != nil {
@@ -30,6 +33,10 @@ func (s *Set) DeniedAny(subjects []string) (names []string) {
 		}
 	}
 	return names
+}
+
+func (u *User) hasDenial() bool {
+	return u != nil && slices.ContainsFunc(u.Rules, func(r Rule) bool { return r.Deny })
 }
 
 // subjectDenial returns a rule that denies a subject of the topics that match a pattern, or nil. Readers get all records of

@@ -63,6 +63,11 @@ func (s *Service) accessChangedFor(user string) <-chan struct{} {
 // SetAccess applies changed users and rules, also to the subscriptions, waiting fetches and memberships that they concern.
 func (s *Service) SetAccess(users *access.Set, change access.Change) {
 	s.users.Store(users)
+	s.review(change)
+}
+
+// review applies the present rules to the handles of the users that a change concerns.
+func (s *Service) review(change access.Change) {
 	s.changes.report(change)
 	for _, sub := range s.watchers.affected(change, s.gate.Anonymous()) {
 		sub.review()
@@ -109,18 +114,11 @@ func (r *recordings) update(createdOrDeleted []string, isAnyChanged bool) {
 			changed = append(changed, subjects...)
 		}
 	}
-	if len(changed) > 0 {
-		r.svc.reviewDenied(changed)
+	if len(changed) == 0 {
+		return
 	}
-}
-
-// reviewDenied applies the rules again for the users that may not consume some of the subjects.
-func (s *Service) reviewDenied(subjects []string) {
-	s.applying.Lock()
-	defer s.applying.Unlock()
-	users := s.users.Load()
-	if denied := users.DeniedAny(subjects); len(denied) > 0 {
-		s.SetAccess(users, access.Change{Users: denied})
+	if denied := r.svc.users.Load().DeniedAny(changed); len(denied) > 0 {
+		r.svc.review(access.Change{Users: denied})
 	}
 }
 
