@@ -166,7 +166,7 @@ func TestHelp(t *testing.T) {
 		}
 	}
 	usage := Usage()
-	for _, want := range []string{"-c, --config FILE ", "-t, --test", "--data DIR ",
+	for _, want := range []string{"-c, --config FILE ", "-t, --test ", "--data DIR ",
 		"--listen HOST:PORT ", "--http HOST:PORT ", "--advertise HOST:PORT ", "--broker-id N ",
 		"--metadata NAME ", "--zookeeper HOST:PORT,... ", "(default 127.0.0.1:8765)"} {
 		if !strings.Contains(usage, want) {
