@@ -39,8 +39,9 @@ type Java struct {
 	options   []string
 }
 
-// toolOptions are for short runs, in which optimizing compilation does not pay.
-var toolOptions = []string{"-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"}
+// toolOptions are for short runs, in which optimizing compilation does not pay. Without the last one, Java warns about
+// how Kafka unmaps its indexes.
+var toolOptions = []string{"-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "--sun-misc-unsafe-memory-access=allow"}
 
 // serverOptions are those of Kafka's own start script.
 var serverOptions = []string{"-server", "-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35",

@@ -35,14 +35,14 @@ type step struct{ name, answer string }
 
 // differences has the steps whose answers must differ, by the beginning of their names, with the reasons.
 var differences = map[string]string{
-	"ConsumerGroupHeartbeat: an unknown group":  "UNKNOWN_MEMBER_ID instead of GROUP_ID_NOT_FOUND, so that the client joins again",
-	"Produce: garbled gzip":                     "INVALID_RECORD instead of UNKNOWN_SERVER_ERROR; both are final",
-	"ListOffsets: twice":                        "each entry of a repeated partition gets the error, and not only one",
-	"EndTxn: timed out, commit in timeout-true": "PRODUCER_FENCED as in earlier versions, instead of INVALID_TXN_STATE",
-	"DescribeTransactions: recovered":           "the state stays CompleteAbort until the next transaction, instead of Empty",
-	"Fetch: session, of another connection":     "FETCH_SESSION_ID_NOT_FOUND, because a session belongs to its connection",
-	"Fetch: session, no partition is left":      "the empty session stays open, so the client need not open another one",
-	"Fetch: session, after a second one":        "FETCH_SESSION_ID_NOT_FOUND, because a connection has one session",
+	"ConsumerGroupHeartbeat: an unknown group": "UNKNOWN_MEMBER_ID instead of GROUP_ID_NOT_FOUND, so that the client joins again",
+	"Produce: garbled gzip":                    "INVALID_RECORD instead of UNKNOWN_SERVER_ERROR; both are final",
+	"ListOffsets: twice":                       "each entry of a repeated partition gets the error, and not only one",
+	"EndTxn: the opposite in ends-true":        "INVALID_TXN_STATE as in earlier versions, instead of PRODUCER_FENCED",
+	"DescribeTransactions: recovered":          "the state stays CompleteAbort until the next transaction, instead of Empty",
+	"Fetch: session, of another connection":    "FETCH_SESSION_ID_NOT_FOUND, because a session belongs to its connection",
+	"Fetch: session, no partition is left":     "the empty session stays open, so the client need not open another one",
+	"Fetch: session, after a second one":       "FETCH_SESSION_ID_NOT_FOUND, because a connection has one session",
 }
 
 func TestAnswersEqualThoseOfKafka(t *testing.T) {

@@ -50,7 +50,6 @@ var shareDifferences = map[string]string{
 	"ShareFetch: a partition is named again":         "the answer lists each named partition, even if it has nothing to report",
 	"ShareAcknowledge: no batches":                   "the same",
 	"ShareFetch: opening without partitions":         "the default lock time, until a request has reached the coordinator",
-	"ShareFetch: an unknown topic":                   "UNKNOWN_TOPIC_ID for the partition instead of UNKNOWN_SERVER_ERROR for the request",
 	"ShareFetch: batch_optimized, a part of a batch": "MaxRecords is always exact",
 	"ShareFetch: an aborted record":                  "only committed records are delivered",
 	"ShareFetch: after opening again":                "the former session's records are released, and their deliveries do not count",
