@@ -288,7 +288,7 @@ func (s *Set) Refusal(user string, action Action, on Resource) *errcode.Error {
 	what := fmt.Sprintf("user %s lacks the permission %s on %.256s", user, action, on)
 	switch {
 	case d.Rule != nil && on.Kind == "topic" && !d.Rule.reaches(on):
-		return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("a rule denies %.256s, which it records; "+
+		return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("a rule denies %.256s, which that topic records; "+
 			"an administrator removes that rule, or records the subject in another topic", d.Rule.On))
 	case d.Rule != nil:
 		return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("a rule denies it, which trunkline acl ls %s shows", user))

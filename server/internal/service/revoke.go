@@ -84,7 +84,7 @@ func (s *Service) review(change access.Change) {
 // recordings notices the topics that record other subjects than before, because deny rules may then apply to them.
 type recordings struct {
 	svc      *Service
-	subjects map[string][]string // by topic name
+	subjects map[string][]string // the recorded subjects of each topic, by its name
 	altered  uint64              // the number of alterations that update has seen
 }
 

@@ -147,7 +147,8 @@ func (cs *commands) enableSchedules(ctx context.Context, c *trunkline.Client, ar
 		if err := checkSchedulable(ctx, c, args[0]); err != nil {
 			return err
 		}
-		if age := maxAge(config); age == setting.Defaults().RetentionTime && config["allow_msg_schedules"] != true {
+		isEnabled := config["allow_msg_schedules"] == true
+		if age := maxAge(config); !isEnabled && age == setting.Defaults().RetentionTime {
 			return fmt.Errorf("%s has the default retention of %s, which would end its repeating schedules; "+
 				"choose another one first, as in trunkline topic alter %[1]s --set retention.time=-1", args[0], address.FormatDuration(age))
 		}
