@@ -234,7 +234,7 @@ func (r Route) IsLive(addr *address.Address, hasReply bool) (bool, *errcode.Erro
 		return r.live, nil
 	case bare && (hasReply || r.noCreate && r.client.dialect.Library || r.client.staysLive(addr.Topic)):
 		return true, nil
-	case hasReply:
+	case hasReply, r.client.dialect.Library && r.client.svc.tuned.Load().AutoCreateOwn:
 		return false, request.UnknownTopic(addr.Topic)
 	}
 	return false, nil
@@ -294,12 +294,6 @@ func (c *Client) createOnDemand(ctx context.Context, name string, id partition.I
 	c.svc.creations.hasFailed.Store(errors.Is(err, errcode.Of(errcode.MetadataUnavailable)))
 	if err != nil {
 		return nil, c.concealCollision(metadataError(err), name)
-	}
-	if c.dialect.Library {
-		c.svc.libraryTopic.Do(func() {
-			c.svc.opt.Logger.Warn("a publish of a NATS library has created a topic, so its subject differs from core NATS; further ones are not logged",
-				"topic", name, "do", "to replace a nats-server, start with --nats or set topics.auto_create: own")
-		})
 	}
 	if c.hooks != nil {
 		c.hooks.WillPublish(name)

@@ -81,3 +81,25 @@ func TestIsLiveDecidesWhetherAMessageIsStored(t *testing.T) {
 		expect(t, name, outcomeOf(route.IsLive(addr, row.hasReply)), row.want)
 	}
 }
+
+func TestIsLiveLetsNoLibraryCreateATopicWithAutoCreateOwn(t *testing.T) {
+	f := withTopics(t, "t")
+	f.svc.Tune(Tuning{AutoCreate: true, AutoCreateOwn: true})
+	for name, row := range map[string]struct {
+		to        string
+		isLibrary bool
+		want      any
+	}{
+		"library, topic":              {to: "t#k", isLibrary: true, want: false},
+		"library, new subject":        {to: "n", isLibrary: true, want: true},
+		"library, new name and a key": {to: "n#k", isLibrary: true, want: errcode.UnknownTopic},
+		"other client, new subject":   {to: "n", want: false},
+	} {
+		c := f.allow("all")
+		c.SetDialect(Dialect{Library: row.isLibrary})
+		addr := f.address(row.to)
+		route, err := c.Resolve(addr.Topic)
+		f.must(err)
+		expect(t, name, outcomeOf(route.IsLive(addr, false)), row.want)
+	}
+}

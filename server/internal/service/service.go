@@ -73,22 +73,21 @@ type Tuning struct {
 
 // Service is what the clients of one broker share. It is safe for concurrent use.
 type Service struct {
-	opt          Options
-	tuned        atomic.Pointer[Tuning]
-	users        atomic.Pointer[access.Set]
-	changes      accessChanges
-	applying     iolock.Mutex // held while changed users are applied
-	gate         *gate.Gate
-	libraryTopic sync.Once     // logs the first topic that a NATS library's publish creates
-	waitlist     waitlist.List // wakes subscriptions that wait for new records
-	watchers     watchers
-	creations    *creations
-	batches      *staging.Area // atomic batches before their commit
-	mirrors      mirrorReports
-	sources      *sourcing.Runner
-	monitoring   atomic.Pointer[MonitoringHandler]
-	history      history.Store
-	rates        atomic.Pointer[map[string]history.Value] // of its last step
+	opt        Options
+	tuned      atomic.Pointer[Tuning]
+	users      atomic.Pointer[access.Set]
+	changes    accessChanges
+	applying   iolock.Mutex // held while changed users are applied
+	gate       *gate.Gate
+	waitlist   waitlist.List // wakes subscriptions that wait for new records
+	watchers   watchers
+	creations  *creations
+	batches    *staging.Area // atomic batches before their commit
+	mirrors    mirrorReports
+	sources    *sourcing.Runner
+	monitoring atomic.Pointer[MonitoringHandler]
+	history    history.Store
+	rates      atomic.Pointer[map[string]history.Value] // of its last step
 }
 
 // New returns a service. Its subscriptions notice new topics while Run runs.

@@ -244,7 +244,7 @@ func (run headlineRun) runLoad(b *testing.B, h headline, at site) {
 func (h headline) contenders(tb testing.TB, at site, clients drivers, length time.Duration) (all []contender) {
 	ours := thisBuild.startWith(tb, at.newDirs(tb, h.servers), func(_ int, broker *harness.Server) {
 		if h.isLive {
-			broker.Flags = []string{"--nats"} // otherwise a publish would create a topic
+			broker.Flags = []string{"--nats"} // as in a system that has replaced nats-server
 		}
 	})
 	for _, name := range h.neededContenders(measurement{}) {

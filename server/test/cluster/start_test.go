@@ -24,8 +24,9 @@ const (
 	forming  = "-ERR METADATA_UNAVAILABLE 'no topic can be created yet"
 )
 
+// startFirstOfThree starts a cluster that waits for two more brokers. The publishes of NATS libraries create topics in it.
 func startFirstOfThree(t *testing.T) (*testcluster.Cluster, *testcluster.Broker) {
-	c := sim.Start(t, testcluster.Options{Brokers: 1, Kafka: true, Config: "cluster: {size: 3}"})
+	c := sim.Start(t, testcluster.Options{Brokers: 1, Kafka: true, Config: "cluster: {size: 3}\ntopics: {auto_create: true}"})
 	return c, c.Brokers[0]
 }
 

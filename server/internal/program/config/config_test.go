@@ -44,7 +44,7 @@ func defaults() Config {
 		},
 		TLS:    TLS{HandshakeFirst: "false", HandshakeTimeout: 10 * time.Second},
 		Auth:   Auth{OpenHTTP: "false", Timeout: 20 * time.Second, SessionMax: 24 * time.Hour},
-		Topics: Topics{AutoCreate: true, AutoCreateMax: 10000, Partitions: 1},
+		Topics: Topics{AutoCreate: true, AutoCreateOwn: true, AutoCreateMax: 10000, Partitions: 1},
 		Tier:   Tier{DeleteDelay: time.Hour},
 		Limits: Limits{Connections: 10000, ControlLine: 4096, Payload: 1 << 20, Pending: 8 << 20,
 			PendingTotal: 256 << 20, WriteDeadline: 10 * time.Second, PublishTimeout: 10 * time.Second,
@@ -200,7 +200,7 @@ func TestNATSFlagChangesOnlyDefaults(t *testing.T) {
 		})
 	}
 	shown, err := Show([]string{"--nats", "--http", "-"}, nil, true)
-	for _, want := range []string{"listen: 127.0.0.1:4222  # --nats\n", "http: '-'  # --http\n", "auto_create: own  # --nats\n"} {
+	for _, want := range []string{"listen: 127.0.0.1:4222  # --nats\n", "http: '-'  # --http\n", "auto_create: own  # default\n"} {
 		if !strings.Contains(shown, want) {
 			t.Errorf("config show lacks %q: %v", want, err)
 		}

@@ -29,7 +29,7 @@ func (l *loader) flagSet() (*pflag.FlagSet, options) {
 	opt := options{
 		file: f.StringP("config", "c", "", "read this configuration `FILE`"),
 		test: f.BoolP("test", "t", false, "check the configuration and exit"),
-		nats: f.Bool("nats", false, "replace a nats-server: the default ports are 4222 and 8222, and topics.auto_create is own"),
+		nats: f.Bool("nats", false, "replace a nats-server: the default ports are 4222 and 8222"),
 
 		version: f.Bool("version", false, "print the version and exit"),
 	}
@@ -51,7 +51,7 @@ func (l *loader) flagSet() (*pflag.FlagSet, options) {
 
 // natsDefaults returns the defaults that --nats changes.
 func natsDefaults() map[string]string {
-	return map[string]string{"listen": "127.0.0.1:4222", "http": "127.0.0.1:8222", "topics.auto_create": "own"}
+	return map[string]string{"listen": "127.0.0.1:4222", "http": "127.0.0.1:8222"}
 }
 
 // placeholders returns the word for each flag's value in the help.

@@ -58,8 +58,8 @@ func keys() []key {
 			parsed(MetadataEmbedded+", "+MetadataZookeeper+", "+MetadataEtcd+", "+MetadataQuorum+", or a plugin's name",
 				func(c *Config, s string) error { c.Metadata = s; return nil })},
 	}, kafkaKeys(), webSocketKeys(), tlsKeys(), authKeys(), zookeeperKeys(), etcdKeys(), voterKeys(), clusterKeys(), []key{
-		{"topics.auto_create", true, "", "Whether publishing to a topic that does not exist creates it. With own, " +
-			"only hand-typed sessions and Trunkline clients create topics, and NATS libraries do not. A publish with a reply subject never creates a topic.",
+		{"topics.auto_create", "own", "", "Whether publishing to a topic that does not exist creates it. With own, " +
+			"NATS libraries create no topics, and all other clients do. A publish with a reply subject never creates a topic.",
 			autoCreate()},
 		{"topics.auto_create_max", 10000, "", "Number of topics at which the server stops creating topics automatically.",
 			count(func(c *Config) *int { return &c.Topics.AutoCreateMax }, 0, 1_000_000)},

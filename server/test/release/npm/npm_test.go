@@ -104,7 +104,7 @@ func tools(t *testing.T) (node, dir string) {
 
 func TestTheClientOfNPMWorksUnmodified(t *testing.T) {
 	node, dir := tools(t)
-	s := harness.Start(t, "--listen", harness.FreeAddress(t)) // one to be started on again
+	s := harness.StartIn(t, []string{"TRUNKLINE_TOPICS_AUTO_CREATE=true"}, "--listen", harness.FreeAddress(t)) // one to be started on again
 	ctx, cancel := context.WithTimeout(t.Context(), runPatience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, node, "client.cjs", s.Client)

@@ -73,7 +73,7 @@ func TestHUPAppliesAllChangesOrNone(t *testing.T) {
 	}
 	const reloaded, refused = "configuration reloaded", "configuration not reloaded, because it has errors; nothing was changed"
 	reload("topics: {auto_create: false}\nlimits: {subscriptions: 1}\nlog: {level: debug}\n", reloaded)
-	for _, want := range []string{`"key":"topics.auto_create","old":"true","new":"false"`,
+	for _, want := range []string{`"key":"topics.auto_create","old":"own","new":"false"`,
 		`"key":"limits.subscriptions","old":"0","new":"1"`, `"key":"log.level","old":"info","new":"debug"`} {
 		harness.Eventually(t, "the log has "+want, func() bool { return strings.Contains(s.Stderr(), want) })
 	}

@@ -59,6 +59,7 @@ func TestNoEchoSkipsOwnRecordsOnATopic(t *testing.T) {
 func TestLibraryNoEchoAppliesToTopics(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
+	scenario.Request(t, s.Dial(), "TOPIC CREATE orders", "+OK orders")
 	me, other := connectNATS(t, s, nats.NoEcho()), connectNATS(t, s)
 	sub, err := me.SubscribeSync("orders")
 	if err != nil {

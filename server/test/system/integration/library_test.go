@@ -20,7 +20,7 @@ func topicList(s *harness.Server) string {
 
 func TestInboxWithAnotherPrefixDoesNotBecomeATopic(t *testing.T) {
 	t.Parallel()
-	s := harness.Start(t)
+	s := harness.StartIn(t, librariesCreateTopics)
 	service := connectNATS(t, s)
 	requests, err := service.SubscribeSync("service")
 	scenario.Must(t, err)
@@ -52,7 +52,7 @@ func TestInboxWithAnotherPrefixDoesNotBecomeATopic(t *testing.T) {
 
 func TestSubjectThatCannotBecomeATopicStaysLive(t *testing.T) {
 	t.Parallel()
-	s := harness.Start(t)
+	s := harness.StartIn(t, librariesCreateTopics)
 	nc := connectNATS(t, s)
 	sub, err := nc.SubscribeSync("x_a")
 	scenario.Must(t, err)
@@ -63,7 +63,6 @@ func TestSubjectThatCannotBecomeATopicStaysLive(t *testing.T) {
 		_, err = sub.NextMsg(harness.Patience)
 		scenario.Must(t, err)
 	}
-	harness.Eventually(t, "one warning names --nats", func() bool { return strings.Count(s.Stderr(), "start with --nats") == 1 })
 }
 
 func TestQueueSubscriptionToEverythingDoesNotReplaceJetStream(t *testing.T) {

@@ -8,6 +8,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
+// librariesCreateTopics is the environment of a server on which the publishes of NATS libraries create topics too.
+var librariesCreateTopics = []string{"TRUNKLINE_TOPICS_AUTO_CREATE=true"}
+
 // publishAndCheck publishes to a subject with nats.go and reports whether the message has reached sub instead of a new topic.
 func publishAndCheck(t *testing.T, s *harness.Server, sub *nats.Subscription, subject string) {
 	t.Helper()
@@ -29,7 +32,7 @@ func publishAndCheck(t *testing.T, s *harness.Server, sub *nats.Subscription, su
 
 func TestWorkQueueSubjectStaysLive(t *testing.T) {
 	t.Parallel()
-	s := harness.Start(t)
+	s := harness.StartIn(t, librariesCreateTopics)
 	worker := connectNATS(t, s)
 	sub, err := worker.QueueSubscribeSync("work", "workers")
 	if err != nil || worker.Flush() != nil {
@@ -40,7 +43,7 @@ func TestWorkQueueSubjectStaysLive(t *testing.T) {
 
 func TestServiceSubjectStaysLive(t *testing.T) {
 	t.Parallel()
-	s := harness.Start(t)
+	s := harness.StartIn(t, librariesCreateTopics)
 	service, client := connectNATS(t, s), connectNATS(t, s)
 	sub, err := service.SubscribeSync("svc.add")
 	if err != nil || service.Flush() != nil {
@@ -55,9 +58,9 @@ func TestServiceSubjectStaysLive(t *testing.T) {
 	publishAndCheck(t, s, sub, "svc.add")
 }
 
-func TestLibrariesCreateNoTopicsWithAutoCreateOwn(t *testing.T) {
+func TestLibrariesCreateNoTopicsByDefault(t *testing.T) {
 	t.Parallel()
-	s := harness.StartIn(t, []string{"TRUNKLINE_TOPICS_AUTO_CREATE=own"})
+	s := harness.Start(t)
 	nc := connectNATS(t, s)
 	sub, err := nc.SubscribeSync("orders")
 	if err != nil || nc.Flush() != nil {
@@ -71,7 +74,7 @@ func TestLibrariesCreateNoTopicsWithAutoCreateOwn(t *testing.T) {
 
 func TestSubjectsStayLiveBeyondTheLimitOfTopics(t *testing.T) {
 	t.Parallel()
-	s := harness.StartIn(t, []string{"TRUNKLINE_TOPICS_AUTO_CREATE_MAX=0"})
+	s := harness.StartIn(t, []string{"TRUNKLINE_TOPICS_AUTO_CREATE=true", "TRUNKLINE_TOPICS_AUTO_CREATE_MAX=0"})
 	nc := connectNATS(t, s)
 	sub, err := nc.SubscribeSync("orders")
 	if err != nil || nc.Flush() != nil {

@@ -31,7 +31,7 @@ func connectNATS(t *testing.T, s *harness.Server, o ...nats.Option) *nats.Conn {
 
 func TestUnmodifiedNATSClientPublishesAndFlushMeansDurable(t *testing.T) {
 	t.Parallel()
-	s := harness.Start(t)
+	s := harness.StartIn(t, librariesCreateTopics)
 	nc := connectNATS(t, s)
 	const n = 1000
 	for i := range n {
@@ -180,6 +180,7 @@ func (m *movable) Dial(network, _ string) (net.Conn, error) {
 func TestClientReconnectsAndContinues(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
+	scenario.Request(t, s.Dial(), "TOPIC CREATE orders", "+OK orders")
 	back := make(chan struct{}, 1)
 	to := &movable{}
 	to.addr.Store(s.Client)
