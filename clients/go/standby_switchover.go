@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 const (
@@ -332,7 +333,8 @@ func (s *switcher) inactiveWarnings() (all []string) {
 	for _, d := range s.target.mirror.Standby.Differences {
 		if s.target.mirror.Keeps(d.Topic) {
 			all = append(all, fmt.Sprintf("topic %s stays inactive and is not in backups, although no other cluster may have its records; "+
-				"save them, or activate it after the switchover with trunkline mirror promote %s %[1]s --force", d.Topic, s.target.name))
+				"save them, or activate it after the switchover with trunkline mirror promote %s %s --force",
+				d.Topic, errcode.Quote(s.target.name), errcode.Quote(d.Topic)))
 		}
 	}
 	return s.target.about(all...)

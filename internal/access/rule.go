@@ -291,7 +291,7 @@ func (s *Set) Refusal(user string, action Action, on Resource) *errcode.Error {
 		return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("a rule denies %.256s, which that topic records; "+
 			"an administrator removes that rule, or records the subject in another topic", d.Rule.On))
 	case d.Rule != nil:
-		return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("a rule denies it, which trunkline acl ls %s shows", user))
+		return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("a rule denies it, which trunkline acl ls %s shows", errcode.Quote(user)))
 	case d.Reason != noRule:
 		return errcode.New(errcode.NotAllowed, what, d.Reason)
 	}
@@ -299,9 +299,7 @@ func (s *Set) Refusal(user string, action Action, on Resource) *errcode.Error {
 	if isNamedLikeGroup(on.Kind) && !isGroupPattern(on.Name) {
 		on.Name = group.FromTyped(on.Name)
 	}
-	word := fmt.Sprintf("%.256s", on)
-	if strings.ContainsAny(word, "*>") { // for a shell
-		word = `"` + word + `"`
-	}
-	return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("an administrator allows it with: trunkline acl add %s %s %s", user, action, word))
+	resource := errcode.Quote(fmt.Sprintf("%.256s", on))
+	return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("an administrator allows it with: trunkline acl add %s %s %s",
+		errcode.Quote(user), action, resource))
 }

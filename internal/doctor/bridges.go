@@ -14,6 +14,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // BridgeGroupPrefix begins the names of the groups in which bridges store how far they have exported.
@@ -139,5 +140,5 @@ func deadLetters(ctx context.Context, source Source, b *answer.Bridge) *Fault {
 	}
 	return &Fault{false, fmt.Sprintf("%s has given up on messages that it cannot copy; dead letters in %s: %s",
 		b.Name, t.Name, humanize.Comma(int64(p.HighWatermark-p.Start))),
-		fmt.Sprintf("trunkline sub %s@earliest --exit --json shows them with the cause", t.Name)}
+		fmt.Sprintf("trunkline sub %s@earliest --exit --json shows them with the cause", errcode.Quote(t.Name))}
 }

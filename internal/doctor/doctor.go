@@ -104,5 +104,5 @@ func (d *Report) freeing() string {
 	return fmt.Sprintf("free or add space, or delete records: trunkline topic trim %s@latest deletes all records of the largest partition, "+
 		"%s; trunkline topic alter %s --set retention.bytes=SIZE deletes its oldest records, in whole segments; publishing "+
 		"continues automatically within seconds",
-		d.largest.address, humanize.IBytes(uint64(d.largest.bytes)), topic)
+		errcode.Quote(d.largest.address), humanize.IBytes(uint64(d.largest.bytes)), errcode.Quote(topic))
 }

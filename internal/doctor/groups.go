@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
@@ -68,7 +69,8 @@ func (d *Report) groups(ctx context.Context) {
 		name := g.Name
 		g.Name = group.Display(name)
 		if g.Damage != "" {
-			fix := "note its offsets with trunkline group lag " + g.Name + ", delete it with trunkline group rm " + g.Name + ", and create it again"
+			fix := "note its offsets with trunkline group lag " + errcode.Quote(g.Name) + ", delete it with trunkline group rm " + errcode.Quote(g.Name) +
+				", and create it again"
 			d.Fail("groups", fix+"; on an interest stream, first create a consumer with another name, which keeps the messages, and add --force",
 				"%s is not served, because its stored settings cannot be read: %s", g.Name, g.Damage)
 			continue
@@ -87,7 +89,7 @@ func (d *Report) groups(ctx context.Context) {
 			if strings.HasPrefix(g.Name, BridgeGroupPrefix) || d.expires(ctx, d.group) { // the check of bridges covers theirs
 				continue
 			}
-			d.Note("groups", "start its consumers; or, if nobody needs it, trunkline group rm "+g.Name,
+			d.Note("groups", "start its consumers; or, if nobody needs it, trunkline group rm "+errcode.Quote(g.Name),
 				"%s has no members and a lag of %s", g.Name, words.Records(g.Lag))
 			continue
 		}
@@ -125,11 +127,12 @@ func (d *Report) isUnchecked(check, what string, err error) bool {
 // losses reports the records that a group has not processed and does not deliver again.
 func (d *Report) losses(ctx context.Context, g *answer.Group) {
 	if g.Skipped > 0 && (g.Members > 0 || !d.expires(ctx, d.group)) {
-		d.Warn("groups", "trunkline group lag "+g.Name+" shows where; raise the retention of that topic, or start more members. A seek resets the count",
+		d.Warn("groups", "trunkline group lag "+errcode.Quote(g.Name)+
+			" shows where; raise the retention of that topic, or start more members. A seek resets the count",
 			"%s has skipped %s, deleted before it read them", g.Name, words.Records(g.Skipped))
 	}
 	if g.LettersExpireEarly {
-		d.Warn("groups", "raise retention.time of the topic that trunkline group info "+g.Name+" shows as dead_letter",
+		d.Warn("groups", "raise retention.time of the topic that trunkline group info "+errcode.Quote(g.Name)+" shows as dead_letter",
 			"the dead letters of %s have a shorter retention than their source, and its owner may not alter their topic", g.Name)
 	}
 	if g.GivenUp == 0 && (g.Lag == 0 || !strings.Contains(g.Name, ":")) {
@@ -144,10 +147,11 @@ func (d *Report) losses(ctx context.Context, g *answer.Group) {
 	}
 	switch topic := info.Settings["dead_letter"]; {
 	case strings.Contains(info.Records.DeadLetterError, "lacks the permission"):
-		d.Warn("groups", "give its owner the permission, or become the owner: trunkline group alter "+g.Name+" --set dead_letter="+topic,
+		d.Warn("groups", "give its owner the permission, or become the owner: trunkline group alter "+errcode.Quote(g.Name)+
+			" --set dead_letter="+errcode.Quote(topic),
 			"%s cannot store dead letters: %s", g.Name, info.Records.DeadLetterError)
 	case info.Records.DeadLetterError != "":
-		d.Warn("groups", "see trunkline topic info "+topic+"; the failed records wait meanwhile",
+		d.Warn("groups", "see trunkline topic info "+errcode.Quote(topic)+"; the failed records wait meanwhile",
 			"%s cannot store dead letters: %s", g.Name, info.Records.DeadLetterError)
 	case g.GivenUp == 0:
 	case topic == "":
@@ -155,12 +159,14 @@ func (d *Report) losses(ctx context.Context, g *answer.Group) {
 		if time.Since(info.Records.LastGivenUp) > givenUpWarning {
 			report = d.Note
 		}
-		report("groups", "the server's log has their offsets; to keep future failed records: trunkline group alter "+g.Name+" --set dead_letter=TOPIC",
+		report("groups", "the server's log has their offsets; to keep future failed records: trunkline group alter "+errcode.Quote(g.Name)+
+			" --set dead_letter=TOPIC",
 			"%s has given up on %s, and stores no dead letters", g.Name, words.Records(g.GivenUp))
 	default:
 		left, err := ask(ctx, d.source, request.Redrive{Name: d.group, DryRun: true})
 		if !d.isForbidden("groups", err) && (err != nil || left.Records+left.Deleted > 0) {
-			d.Warn("groups", "read them with trunkline sub "+topic+"@earliest --exit; correct the cause; then trunkline group redrive "+g.Name,
+			d.Warn("groups", "read them with trunkline sub "+errcode.Quote(topic)+
+				"@earliest --exit; correct the cause; then trunkline group redrive "+errcode.Quote(g.Name),
 				"%s has given up on %s; dead letters wait in %s", g.Name, words.Records(g.GivenUp), topic)
 		}
 	}
@@ -194,7 +200,8 @@ func (d *Report) unknownLag(ctx context.Context, lag *answer.Lag) {
 	name := group.Display(lag.Name)
 	if i := slices.IndexFunc(lag.Partitions, func(p answer.PartitionLag) bool { return p.Lag < 0 && p.Error != "" }); i >= 0 {
 		p := lag.Partitions[i]
-		d.Warn("groups", "trunkline topic info "+p.Topic+" shows why", "the lag of %s is unknown, because %s/%d is not available", name, p.Topic, p.Partition)
+		d.Warn("groups", "trunkline topic info "+errcode.Quote(p.Topic)+" shows why", "the lag of %s is unknown, because %s/%d is not available",
+			name, p.Topic, p.Partition)
 	}
 	info, err := ask(ctx, d.source, request.GroupInfo{Name: lag.Name})
 	if d.isUnchecked("groups", "describe group "+name, err) {
@@ -228,7 +235,8 @@ func (d *Report) unread(now *answer.Lag, info *answer.GroupInfo) {
 			return slices.ContainsFunc(m.Topics, func(pattern string) bool { return address.Match(pattern, p.Topic) })
 		}
 		if !slices.ContainsFunc(info.MemberList, reads) {
-			d.Warn("groups", "start a member for it; or, if the group is done with it, trunkline group rm "+now.Name+" --topic "+p.Topic,
+			d.Warn("groups", "start a member for it; or, if the group is done with it, trunkline group rm "+errcode.Quote(now.Name)+
+				" --topic "+errcode.Quote(p.Topic),
 				"%s has a lag in %s, which no member reads", now.Name, p.Topic)
 		}
 	}
@@ -239,7 +247,8 @@ func (d *Report) unread(now *answer.Lag, info *answer.GroupInfo) {
 func (d *Report) compareLag(before, now *answer.Lag, info *answer.GroupInfo) {
 	found := len(d.findings)
 	if info != nil && info.Kafka != nil && info.Kafka.RebalanceSeconds > lagSecondsMax {
-		d.Warn("groups", "trunkline group info "+now.Name+" shows the members; one that does not poll holds up the others for its max.poll.interval.ms",
+		d.Warn("groups", "trunkline group info "+errcode.Quote(now.Name)+
+			" shows the members; one that does not poll holds up the others for its max.poll.interval.ms",
 			"%s has been rebalancing for %s", now.Name, words.Age(info.Kafka.RebalanceSeconds))
 		return
 	}
@@ -277,7 +286,7 @@ func (d *Report) compareLag(before, now *answer.Lag, info *answer.GroupInfo) {
 			"member %s of %s has committed nothing%s, although records wait in %s", who, now.Name, since, where)
 	}
 	if len(d.findings) == found && now.Lag > before.Lag {
-		d.Warn("groups", "start more members, up to one per partition; trunkline group lag "+now.Name+" --watch shows the lag",
+		d.Warn("groups", "start more members, up to one per partition; trunkline group lag "+errcode.Quote(now.Name)+" --watch shows the lag",
 			"%s falls behind: its lag has grown from %s to %s in %v", now.Name, humanize.Comma(before.Lag), words.Records(now.Lag), lagPause)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // ExamineLocalRetention reports a local limit of a tiered topic that exceeds its retention. Its author probably expects
@@ -23,7 +24,7 @@ func ExamineLocalRetention(topic string, settings map[string]any) (all []Fault) 
 		all = append(all, Fault{
 			What: fmt.Sprintf("%s has local.%s=%s, but retention.%[2]s=%[4]s deletes its records earlier, also from object storage",
 				topic, kind, format(local), format(total)),
-			Fix: fmt.Sprintf("trunkline topic alter %s --set retention.%s=-1 keeps them", topic, kind),
+			Fix: fmt.Sprintf("trunkline topic alter %s --set retention.%s=-1 keeps them", errcode.Quote(topic), kind),
 		})
 	}
 	return all

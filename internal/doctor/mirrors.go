@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // mirrorFaultsMax limits the warnings about the topics of one mirror.
@@ -31,13 +32,14 @@ func (d *Report) mirrors(ctx context.Context) {
 }
 
 func (d *Report) mirror(m *answer.Mirror) {
-	details := "trunkline mirror info " + m.Name + " has details"
+	details := "trunkline mirror info " + errcode.Quote(m.Name) + " has details"
 	faults := append(standbyFaults(m, details), topicFaults(m, details)...)
 	isHealthy := d.roles(m) && len(faults) == 0 && len(m.Warnings) == 0
 	switch s := m.Standby; {
 	case s != nil && s.Stopped != "":
-		d.Warn("mirrors", "this cluster may have newer data than its source; to keep that data, stop the source and run trunkline mirror promote "+m.Name+
-			" --force; to follow the source as it is now: trunkline mirror resume "+m.Name, "%s has stopped: %s", m.Name, s.Stopped)
+		d.Warn("mirrors", "this cluster may have newer data than its source; to keep that data, stop the source and run trunkline mirror promote "+
+			errcode.Quote(m.Name)+
+			" --force; to follow the source as it is now: trunkline mirror resume "+errcode.Quote(m.Name), "%s has stopped: %s", m.Name, s.Stopped)
 	case m.Error != "" && s != nil && s.Role != "" && !switchover.Role(s.Role).Follows():
 		d.Warn("mirrors", "check the other cluster and the mirror's configuration", "%s cannot check the other cluster: %s", m.Name, m.Error)
 	case m.Error != "" && s != nil: // the primary may well be running
@@ -45,7 +47,7 @@ func (d *Report) mirror(m *answer.Mirror) {
 			"%s is waiting: %s", m.Name, m.Error)
 	case m.Error != "":
 		d.Warn("mirrors", "check the source and the mirror's configuration; if the source is permanently unavailable: trunkline mirror promote "+
-			m.Name+" --force, which gives up the records that are not copied",
+			errcode.Quote(m.Name)+" --force, which gives up the records that are not copied",
 			"%s is waiting: %s", m.Name, m.Error)
 	case m.Lag > 0, m.State == answer.MirrorCopying:
 		d.Note("mirrors", details, "%s has copied %s; lag: %s, time remaining: %s",
@@ -126,19 +128,20 @@ func standbyFaults(m *answer.Mirror, details string) (faults []Fault) {
 // differenceFault describes a topic that a former primary had at a failover. That cluster may be the primary again.
 func differenceFault(m *answer.Mirror, name string) Fault {
 	topic := "topic " + words.Name(name)
-	save := "save its records with the command that trunkline mirror info " + m.Name + " shows, and delete the topic here"
+	save := "save its records with the command that trunkline mirror info " + errcode.Quote(m.Name) + " shows, and delete the topic here"
 	if !m.Keeps(name) {
 		return Fault{false, topic + " differs from the new primary, and does not follow it", save + " to copy it again"}
 	}
 	if m.Standby.Role == string(switchover.Primary) {
-		save += ", or activate it: trunkline mirror promote " + m.Name + " " + name + " --force"
+		save += ", or activate it: trunkline mirror promote " + errcode.Quote(m.Name) + " " + errcode.Quote(name) + " --force"
 	}
 	return Fault{false, topic + " is inactive and not in backups, because the other cluster did not have it after a failover", save}
 }
 
 // keptAdvice returns what an operator can do with a kept copy.
 func keptAdvice(m *answer.Mirror, name string) string {
-	advice := "delete the copy with trunkline topic rm, or make it a topic of this cluster: trunkline mirror promote " + m.Name + " " + name + " --force"
+	advice := "delete the copy with trunkline topic rm, or make it a topic of this cluster: trunkline mirror promote " + errcode.Quote(m.Name) +
+		" " + errcode.Quote(name) + " --force"
 	if m.Standby != nil && switchover.Role(m.Standby.Role).Follows() {
 		advice += "; it then accepts writes in this standby, records only its own name, and keeps a topic of that name from being copied"
 	}
@@ -158,7 +161,7 @@ func topicFaults(m *answer.Mirror, details string) (faults []Fault) {
 		case t.State == answer.MirrorStopped:
 			faults = append(faults, Fault{false, topic + " has stopped: " + t.Error,
 				"the copy may have records that the source lacks; save them and delete the copy to start again, or keep it: trunkline mirror promote " +
-					m.Name + " " + t.Name + " --force"})
+					errcode.Quote(m.Name) + " " + errcode.Quote(t.Name) + " --force"})
 		case t.State == answer.MirrorRefused && m.Standby != nil: // the option topics would rule out a switchover
 			faults = append(faults, Fault{false, topic + " is not copied: " + t.Error, "remove the cause, such as a local topic with its name or subjects"})
 		case t.State == answer.MirrorRefused:

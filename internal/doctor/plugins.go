@@ -8,6 +8,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // pluginsPatience is long, because a broker hashes all programs for its first list.
@@ -42,7 +43,8 @@ func (d *Report) plugins(ctx context.Context) {
 		switch {
 		case p.State == "ready" && p.Restarts > p.Reloads:
 			ready++
-			d.Warn("plugins", "the server's log says when and why; trunkline plugin info "+name, "%s is ready, restarts: %d%s", name, p.Restarts-p.Reloads, why)
+			d.Warn("plugins", "the server's log says when and why; trunkline plugin info "+errcode.Quote(name), "%s is ready, restarts: %d%s",
+				name, p.Restarts-p.Reloads, why)
 		case p.State == "ready" && p.Reloads > 0:
 			ready++
 			d.add(answer.FindingOK, "plugins", "nothing; the reloads were requested", fmt.Sprintf("%s is ready, reloads: %d", name, p.Reloads))
@@ -51,7 +53,7 @@ func (d *Report) plugins(ctx context.Context) {
 		case p.State == "stopped" && p.LastError == "": // not needed yet
 			idle++
 		default:
-			d.Fail("plugins", "the server's log has details; trunkline plugin reload "+name+" tries again", "%s is %s%s", name, p.State, why)
+			d.Fail("plugins", "the server's log has details; trunkline plugin reload "+errcode.Quote(name)+" tries again", "%s is %s%s", name, p.State, why)
 		}
 	}
 	d.OK("plugins", "%d running, %d not needed now", ready, idle)
@@ -80,7 +82,8 @@ func (d *Report) comparePlugins(ctx context.Context) {
 	}
 	for _, diff := range Differences(answered) {
 		if diff.Running && diff.In != "presence" {
-			d.Warn("plugins", "give all brokers the same plugin file and configuration, then run trunkline plugin reload "+diff.Plugin+" --all", "%s", diff)
+			d.Warn("plugins", "give all brokers the same plugin file and configuration, then run trunkline plugin reload "+errcode.Quote(diff.Plugin)+
+				" --all", "%s", diff)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // groupsTopic holds the state of the consumer groups.
@@ -55,7 +56,7 @@ func examineReplicas(c *answer.Cluster) (all []Fault) {
 			because = "has an intact log"
 			fix = fmt.Sprintf("look at the log of %s %s, and put missing files back", noun, words.Brokers(brokers))
 		}
-		fix += fmt.Sprintf("; if %s data is lost, see trunkline cluster elect --unclean %s/%d --dry-run", whose, p.Topic, p.Partition)
+		fix += fmt.Sprintf("; if %s data is lost, see trunkline cluster elect --unclean %s/%d --dry-run", whose, errcode.Quote(p.Topic), p.Partition)
 		if len(orphans) > 1 {
 			fix += ", or trunkline cluster elect --unclean --all --dry-run for all offline partitions"
 		}
@@ -73,7 +74,8 @@ func examineReplicas(c *answer.Cluster) (all []Fault) {
 			effect = "consumer groups wait"
 		}
 		if !lacksMajority(c) {
-			fix += "; or accept fewer replicas with trunkline topic alter " + p.Topic + " --set min.insync=" + strconv.Itoa(max(len(p.Running), 1))
+			fix += "; or accept fewer replicas with trunkline topic alter " + errcode.Quote(p.Topic) + " --set min.insync=" + strconv.Itoa(max(len(p.Running),
+				1))
 		}
 		all = append(all, Fault{true, fmt.Sprintf("%s/%d has %d of the %d in-sync replicas that it needs, so %s%s",
 			p.Topic, p.Partition, len(p.Running), p.MinInSync, effect, others(refusing)), fix})
@@ -103,7 +105,7 @@ func fixShort(c *answer.Cluster, p answer.PartitionReplicas) string {
 	case p.Topic == groupsTopic:
 		return "add a broker"
 	}
-	return fmt.Sprintf("add a broker, or accept fewer replicas with trunkline topic alter %s --replicas %d", p.Topic, len(p.Replicas))
+	return fmt.Sprintf("add a broker, or accept fewer replicas with trunkline topic alter %s --replicas %d", errcode.Quote(p.Topic), len(p.Replicas))
 }
 
 // isAnyDown reports whether one of some brokers is not known to run.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // topicsExamined bounds how many topics are looked at one by one.
@@ -64,7 +65,7 @@ func (d *Report) topics(ctx context.Context) {
 				if d.offline[address] {
 					continue
 				}
-				d.Fail("topics", "trunkline get "+address+" shows the reason and what to do", "%s is offline: %s", address, p.Error)
+				d.Fail("topics", "trunkline get "+errcode.Quote(address)+" shows the reason and what to do", "%s is offline: %s", address, p.Error)
 			} else if p.Extent.Bytes > d.largest.bytes && isOnlyOnDisk(whole) {
 				d.largest.address = fmt.Sprintf("%s/%d", t.Name, p.Partition)
 				d.largest.bytes = p.Extent.Bytes
@@ -93,7 +94,7 @@ func ExamineTopics(brokers int, topics []answer.Topic) (all []Fault) {
 	})
 	if brokers >= ReplicasAdvised && len(single) > 0 {
 		all = append(all, Fault{false, fmt.Sprintf("%s has one replica, so a dead disk loses its records%s", single[0].Name, others(single)),
-			fmt.Sprintf("trunkline topic alter %s --replicas %d adds replicas", single[0].Name, ReplicasAdvised)})
+			fmt.Sprintf("trunkline topic alter %s --replicas %d adds replicas", errcode.Quote(single[0].Name), ReplicasAdvised)})
 	}
 	low := slices.DeleteFunc(slices.Clone(topics), func(t answer.Topic) bool {
 		return numberOf(&t, "replicas") < ReplicasAdvised || numberOf(&t, "min.insync") != 1
@@ -106,7 +107,8 @@ func ExamineTopics(brokers int, topics []answer.Topic) (all []Fault) {
 	})
 	if brokers >= ReplicasAdvised && len(pairs) > 0 {
 		all = append(all, Fault{false, pairs[0].Name + " has two replicas and min.insync=1, so an acknowledged record may be on a single disk" + others(pairs),
-			fmt.Sprintf("trunkline topic alter %s --replicas %d --set min.insync=2; give MirrorMaker replication.factor = -1", pairs[0].Name, ReplicasAdvised)})
+			fmt.Sprintf("trunkline topic alter %s --replicas %d --set min.insync=2; give MirrorMaker replication.factor = -1",
+				errcode.Quote(pairs[0].Name), ReplicasAdvised)})
 	}
 	return all
 }
@@ -114,7 +116,7 @@ func ExamineTopics(brokers int, topics []answer.Topic) (all []Fault) {
 // lowMinInSync reports a setting that is easily forgotten after an outage.
 func lowMinInSync(topic, more string) Fault {
 	return Fault{false, topic + " has min.insync=1, so an acknowledged record may be on a single disk" + more,
-		"when two replicas are in sync: trunkline topic alter " + topic + " --set min.insync=2"}
+		"when two replicas are in sync: trunkline topic alter " + errcode.Quote(topic) + " --set min.insync=2"}
 }
 
 // numberOf returns a numeric setting, or 0.

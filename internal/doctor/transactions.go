@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // The ages at which the oldest transaction gets a note, and a warning. Kafka's clients time out after a minute by default.
@@ -38,7 +39,7 @@ func (d *Report) transactions(ctx context.Context) {
 	}
 	what := fmt.Sprintf("%d open; the oldest, %s, began %s ago%s", len(list.Transactions), oldest.ID, words.Age(oldest.AgeSeconds), delayClause(oldest))
 	fix := fmt.Sprintf("see whether its program is stuck; it times out in %s, and trunkline transaction abort %s aborts it now",
-		words.Age(max(oldest.TimeoutSeconds-oldest.AgeSeconds, 0)), oldest.ID)
+		words.Age(max(oldest.TimeoutSeconds-oldest.AgeSeconds, 0)), errcode.Quote(oldest.ID))
 	if oldest.State != answer.TransactionOpen {
 		what += "; it is " + oldest.State
 		fix = "it completes automatically as soon as its partitions and __groups accept writes; the other findings show what is missing"

@@ -39,7 +39,7 @@ func (s *Settings) CheckShareConsumers(name string) *errcode.Error {
 			"choose another group.id")
 	case !s.Records.Explicit:
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("group %s has ack=none, but share consumers need ack=explicit", name),
-			fmt.Sprintf("stop its workers, and run: trunkline group alter %s --set ack=explicit", name))
+			fmt.Sprintf("stop its workers, and run: trunkline group alter %s --set ack=explicit", errcode.Quote(name)))
 	}
 	return nil
 }

@@ -75,7 +75,7 @@ func (c Change) Receipt(at record.Offset) Receipt {
 // Kept returns the error for a change to a bucket whose topic is a kept copy.
 func Kept(b answer.Bucket) *errcode.Error {
 	return errcode.New(errcode.TopicMirrored, fmt.Sprintf("bucket %.64q was deleted or lost in a failover, and a mirror keeps a read-only copy", b.Name),
-		"create the bucket again in the primary cluster, or delete the copy with trunkline topic rm "+b.Topic)
+		"create the bucket again in the primary cluster, or delete the copy with trunkline topic rm "+errcode.Quote(b.Topic))
 }
 
 // Unknown returns the error for a bucket that does not exist.

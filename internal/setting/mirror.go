@@ -63,7 +63,7 @@ func (r ReadOnly) CheckWritable(name string) *errcode.Error {
 	}
 	hint := "use the cluster that is the source of the mirror"
 	if r.IsMigrating {
-		hint = "use the source, or stop its clients and run trunkline mirror promote " + r.Mirror
+		hint = "use the source, or stop its clients and run trunkline mirror promote " + errcode.Quote(r.Mirror)
 	}
 	return errcode.New(errcode.TopicMirrored, fmt.Sprintf("topic %s is read-only, because mirror %s copies it", name, r.Mirror), hint)
 }

@@ -125,5 +125,5 @@ func savedToken(file *savedlogin.File, cluster string) func(context.Context) (st
 }
 
 func logInAgain(file *savedlogin.File) string {
-	return fmt.Sprintf("run trunkline login -s %s", file.Server)
+	return fmt.Sprintf("run trunkline login -s %s", errcode.Quote(file.Server))
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/savedlogin"
 	"github.com/trunkline-mq/trunkline/clients/cli/profile"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // Flags are the flags that name a server and a login.
@@ -61,11 +62,11 @@ func (f *Flags) Declare(cmd *cobra.Command) {
 func (f *Flags) Text() (text string) {
 	all := []textFlag{{name: "context", value: &f.Context}, {name: "user", value: &f.Login.User}}
 	if f.Server != "" {
-		text = " -s " + trunkline.RedactURL(f.Server)
+		text = " -s " + errcode.Quote(trunkline.RedactURL(f.Server))
 	}
 	for _, flag := range append(all, fileFlags(&f.Login)...) {
 		if *flag.value != "" {
-			text += " --" + flag.name + " " + *flag.value
+			text += " --" + flag.name + " " + errcode.Quote(*flag.value)
 		}
 	}
 	if f.Login.TLSFirst {

@@ -19,6 +19,7 @@ import (
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -260,7 +261,7 @@ func checkRetention(there, source *trunkline.Topic) error {
 	needs.UsesCompaction = true // so that Text includes cleanup
 	var flags []string
 	for _, key := range keys {
-		flags = append(flags, "--set "+key+"="+needs.Text()[key])
+		flags = append(flags, "--set "+key+"="+errcode.Quote(needs.Text()[key]))
 	}
 	return fmt.Errorf("%w: topic %s could delete records that %s keeps; first change it with trunkline topic alter and %s",
 		trunkline.ErrInvalid, there.Name, source.Name, strings.Join(flags, " "))

@@ -18,6 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // UserCommands returns the commands of trunkline user.
@@ -58,7 +59,7 @@ func (s *Shell) addCommand() *cobra.Command {
 				s.Note("from now on, clients must authenticate; trunkline help login shows how")
 			}
 		case !u.Admin:
-			s.Note("the user has no permissions yet; grant them with: trunkline acl add %s ACTION RESOURCE", u.Name)
+			s.Note("the user has no permissions yet; grant them with: trunkline acl add %s ACTION RESOURCE", errcode.Quote(u.Name))
 		}
 		return err
 	})

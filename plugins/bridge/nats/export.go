@@ -280,7 +280,7 @@ func (s *exportSession) handleRefusal(ctx context.Context, r *trunkline.Record, 
 	origin := fmt.Sprintf("%s/%d@%d", r.Topic, r.Partition, r.Offset)
 	if !isPermanent(cause) {
 		return fmt.Errorf("publish %s to %.300s: %w; to skip this record: trunkline group seek %s %s/%d@%d --force",
-			origin, s.message.Subject, cause, s.bridge.config.GroupName(s.out), r.Topic, r.Partition, r.Offset+1)
+			origin, s.message.Subject, cause, errcode.Quote(s.bridge.config.GroupName(s.out)), errcode.Quote(r.Topic), r.Partition, r.Offset+1)
 	}
 	s.outcomes[id] = cause // the NATS server may have ended the session
 	if ctx.Err() != nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 )
 
@@ -316,5 +317,5 @@ func (s *Store) setAside(which storage.Partition, reason string) error {
 // precedes the reason, because clients get only one line.
 func (s *Store) restoreAdvice(which storage.Partition, aside string) string {
 	return fmt.Sprintf("in the data directory, run `trunkline log repair %s/%s --to %s/%s`",
-		filepath.Base(s.disk.quarantine()), filepath.Base(aside), filepath.Base(s.disk.logs()), which)
+		filepath.Base(s.disk.quarantine()), errcode.Quote(filepath.Base(aside)), filepath.Base(s.disk.logs()), errcode.Quote(which.String()))
 }

@@ -57,7 +57,7 @@ func (b *Broker) ElectUnclean(ctx context.Context, topic string, id partition.ID
 // errInDoubt is the reason why the only replica of a partition is not opened.
 func errInDoubt(name storage.Partition) error {
 	return fmt.Errorf("its only replica is from an older or replaced data directory, and may lack records; "+
-		"see trunkline cluster elect --unclean %s --dry-run", name.Address())
+		"see trunkline cluster elect --unclean %s --dry-run", errcode.Quote(name.Address()))
 }
 
 // InDoubt returns why a partition is offline if its only replica waits for an election, and otherwise nil. It needs only

@@ -67,6 +67,6 @@ func (hc *HealthCheck) examineEarly(f *findings, state ClusterState) {
 	f.health.Problems = append(f.health.Problems, Problem{
 		Kind: problemEarly, Broker: f.broker, Count: len(names),
 		What: "these topics have only one replica, because they were created while the cluster had fewer than three brokers: " + list,
-		Fix:  fmt.Sprintf("add replicas to each, as in trunkline topic alter %s --replicas %d", names[0], replicasDefault),
+		Fix:  fmt.Sprintf("add replicas to each, as in trunkline topic alter %s --replicas %d", errcode.Quote(names[0]), replicasDefault),
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
@@ -152,7 +153,7 @@ func (ps *Peers) serverFlag() string {
 	if !ps.inCluster() || ps.AddressOf(ps.id()) == "" {
 		return ""
 	}
-	return " -s " + ps.AddressOf(ps.id())
+	return " -s " + errcode.Quote(ps.AddressOf(ps.id()))
 }
 
 // applyTime limits the wait for other brokers after a change. They apply it anyway when they see it in the metadata.

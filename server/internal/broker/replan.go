@@ -172,5 +172,5 @@ func (pt *partitioners) requireEverywhere(ctx context.Context, name string) erro
 		names = append(names, fmt.Sprint("broker ", id))
 	}
 	return errcode.New(errcode.BadSetting, fmt.Sprintf("%s is missing on %s: %s", plugin, strings.Join(names, " and "), lacking[ids[0]]),
-		fmt.Sprintf("nothing was changed; install and configure it on every broker, then run trunkline plugin reload %s --all", plugin))
+		fmt.Sprintf("nothing was changed; install and configure it on every broker, then run trunkline plugin reload %s --all", errcode.Quote(plugin.String())))
 }

@@ -101,7 +101,7 @@ func checkOrigin(t *Topic, r *backup.RestoreTopic) error {
 			"choose other topics with --topic, or rename it: trunkline tier release, then topic rm, then tier takeover with --as")
 	case t.IsAttached() && t.Meta.Tier.ID == r.TierID && t.Meta.ID != r.ID:
 		return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s exists, and is read-only", r.Name),
-			"to add the backup's groups to it, first run trunkline tier takeover "+r.Name)
+			"to add the backup's groups to it, first run trunkline tier takeover "+errcode.Quote(r.Name))
 	case t.Meta.Tier.ID != "" && !t.IsAttached():
 		return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s exists, and a restore overwrites nothing", r.Name),
 			"choose other topics with --topic, because deleting this topic would also delete its records in object storage")

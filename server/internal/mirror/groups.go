@@ -2,11 +2,11 @@ package mirror
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 const (
@@ -48,22 +48,17 @@ func (t *Topic) positionsIn(g backup.Group) backup.Group {
 	return g
 }
 
-var isShellWord = regexp.MustCompile(`^[\w.:%-]+$`).MatchString
-
 // noteKept reports a group whose local offsets differ from the source's. The advice must also be right after the
 // promotion, when nothing would copy a deleted group again.
 func (t *Topic) noteKept(g backup.Group) {
-	name := g.Name
-	if !isShellWord(name) {
-		name = "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
-	}
 	var addresses []string
 	for _, p := range t.positionsIn(g).State.Positions {
-		addresses = append(addresses, fmt.Sprintf("%s/%d@%d", p.Topic, p.Partition, p.Next))
+		addresses = append(addresses, fmt.Sprintf("%s/%d@%d", errcode.Quote(p.Topic), p.Partition, p.Next))
 	}
 	if len(addresses) > seekShownMax {
 		addresses = []string{"with the offsets that the source shows"}
 	}
 	t.Warnings = append(t.Warnings, fmt.Sprintf("group %s keeps its local offsets, because it has been used for this topic here; "+
-		"to continue at the source's offsets, stop its members and run trunkline group seek %s %s", g.Name, name, strings.Join(addresses, " ")))
+		"to continue at the source's offsets, stop its members and run trunkline group seek %s %s", g.Name, errcode.Quote(g.Name), strings.Join(addresses,
+		" ")))
 }

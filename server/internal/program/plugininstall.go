@@ -19,6 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/sdk"
 	"github.com/trunkline-mq/trunkline/plugins/sdk/plugintest"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // installPlugin is trunkline-server plugin install.
@@ -52,7 +53,7 @@ func installPlugin(args []string, stdout, stderr io.Writer) int {
 	if err != nil {
 		return f.fail(exitFailed, "%v; nothing was installed", err)
 	}
-	next := fmt.Sprintf("trunkline plugin reload %s/%s", f.kind, f.name)
+	next := fmt.Sprintf("trunkline plugin reload %s/%s", f.kind, errcode.Quote(f.name))
 	isNewAuth := f.kind == sdk.KindAuth && done.Replaces == "" && len(f.pinned.SHA256) == 0
 	if isNewAuth {
 		next = "set auth.plugin to " + f.name + ", and restart the server"

@@ -89,7 +89,7 @@ func (o *ownedSearch) addFlows(t *broker.Topic) {
 	stream := &t.Set.Stream
 	add := func(kind string, refusal *errcode.Error) {
 		repair := "create or update the stream with the same configuration, as a user who may alter it and has the permissions; " +
-			"for example: nats stream edit " + t.Meta.Name + " --description TEXT"
+			"for example: nats stream edit " + errcode.Quote(t.Meta.Name) + " --description TEXT"
 		o.add(answer.OwnedWork{Kind: kind, Name: t.Meta.Name, Repair: repair}, stream.Owner, refusal)
 	}
 	if stream.HasSources() {
@@ -116,7 +116,8 @@ func (o *ownedSearch) addSchedules(ctx context.Context, t *broker.Topic) *errcod
 		return nil
 	}
 	w := answer.OwnedWork{
-		Kind: answer.WorkSchedules, Name: t.Meta.Name, Repair: "publish them again as another user, or cancel them; see trunkline schedule ls " + t.Meta.Name,
+		Kind: answer.WorkSchedules, Name: t.Meta.Name, Repair: "publish them again as another user, or cancel them; see trunkline schedule ls " +
+			errcode.Quote(t.Meta.Name),
 	}
 	seen := make(map[string]bool)
 	before := len(o.found.Owned)
@@ -159,7 +160,8 @@ func (o *ownedSearch) addGroups(ctx context.Context) error {
 func (o *ownedSearch) addGroup(g *catalog.Group) {
 	name := group.Display(g.Name)
 	if letters := g.Settings[deadLetterKey]; letters != "" {
-		w := answer.OwnedWork{Kind: answer.WorkDeadLetters, Name: name, Repair: "trunkline group alter " + name + " --set dead_letter=" + letters}
+		w := answer.OwnedWork{Kind: answer.WorkDeadLetters, Name: name,
+			Repair: "trunkline group alter " + errcode.Quote(name) + " --set dead_letter=" + errcode.Quote(letters)}
 		o.add(w, g.Owner, nil)
 	}
 	consumer := entry.ParseConsumer(g.Consumer)

@@ -265,7 +265,7 @@ func (cs *commands) redriveCommand() *cobra.Command {
 		}
 		fmt.Fprintf(cs.shell.Out, text, done.Group, words.Records(int64(done.Records)))
 		if done.Records > 0 && done.Preview != "" {
-			cs.shell.Note("to redrive only these: trunkline group redrive %s --expect %s%s", done.Group, done.Preview, cs.shell.Server.Text())
+			cs.shell.Note("to redrive only these: trunkline group redrive %s --expect %s%s", errcode.Quote(done.Group), done.Preview, cs.shell.Server.Text())
 		}
 		if done.Deleted > 0 {
 			cs.shell.Note("trunkline: records whose topic was deleted: %d; their dead letters wait until it exists again, and both you and the "+

@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 func (cs *commands) seekCommand() *cobra.Command {
@@ -168,7 +169,7 @@ func (cs *commands) noteUndo(ctx context.Context, c *trunkline.Client, moves *tr
 			starts[place{p.Topic, p.Partition}] = p.LogStart
 		}
 	}
-	command := "trunkline group seek " + moves.Group
+	command := "trunkline group seek " + errcode.Quote(moves.Group)
 	restored := false
 	seen := make(map[place]bool)
 	for _, m := range moves.Moves {
@@ -178,7 +179,7 @@ func (cs *commands) noteUndo(ctx context.Context, c *trunkline.Client, moves *tr
 		}
 		seen[at] = true
 		if m.From >= 0 { // the first move of a partition has the position from before
-			command += fmt.Sprintf(" %s/%d@%d", m.Topic, m.Partition, max(m.From, starts[at]))
+			command += fmt.Sprintf(" %s/%d@%d", errcode.Quote(m.Topic), m.Partition, max(m.From, starts[at]))
 			restored = true
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 type commands struct{ shell *shell.Shell }
@@ -87,8 +88,8 @@ func (cs commands) list(ctx context.Context, c *trunkline.Client, _ []string) er
 	}
 	for _, m := range all {
 		if s := m.Standby; s != nil && len(s.Pending)+len(s.Obstacles)+len(s.Kept)+len(s.Differences) > 0 {
-			table.Row(fmt.Sprintf("mirror %s: pending: %d, obstacles: %d, kept copies: %d, differences: %d; see trunkline mirror info %[1]s",
-				m.Name, len(s.Pending), len(s.Obstacles), len(s.Kept), len(s.Differences)))
+			table.Row(fmt.Sprintf("mirror %s: pending: %d, obstacles: %d, kept copies: %d, differences: %d; see trunkline mirror info %s",
+				m.Name, len(s.Pending), len(s.Obstacles), len(s.Kept), len(s.Differences), errcode.Quote(m.Name)))
 		}
 	}
 	return table.Flush()

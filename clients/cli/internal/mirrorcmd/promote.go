@@ -13,6 +13,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 const (
@@ -89,7 +90,7 @@ func printNewReasons(sh *shell.Shell, name string, previous, reasons []string) b
 		return false
 	}
 	if more := len(changed) - reasonsShownMax; more > 0 {
-		changed = append(changed[:reasonsShownMax], fmt.Sprintf("and %d more, which trunkline mirror info %s shows", more, name))
+		changed = append(changed[:reasonsShownMax], fmt.Sprintf("and %d more, which trunkline mirror info %s shows", more, errcode.Quote(name)))
 	}
 	sh.Note("waiting: %s", strings.Join(changed, "\nwaiting: "))
 	return true

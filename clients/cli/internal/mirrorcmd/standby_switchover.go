@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/words"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 const (
@@ -198,8 +199,8 @@ func (s *switchover) summary(r trunkline.Switchover) string {
 // describeKept describes the copies of deleted topics. The parameter server has the flags that name their cluster.
 func describeKept(topics []string, server string) (lines []string) {
 	for _, topic := range topics {
-		lines = append(lines, fmt.Sprintf("topic %s is the read-only copy of a deleted topic; delete it with trunkline topic rm %[1]s%s",
-			words.Name(topic), server))
+		lines = append(lines, fmt.Sprintf("topic %s is the read-only copy of a deleted topic; delete it with trunkline topic rm %s%s",
+			words.Name(topic), errcode.Quote(topic), server))
 	}
 	return lines
 }

@@ -36,7 +36,7 @@ func (cs *commands) publishAtomic(ctx context.Context, c *trunkline.Client, to s
 	})
 	limit.Stop()
 	if unknown, ok := errors.AsType[*trunkline.UnknownOutcomeError](err); ok {
-		return fmt.Errorf("%w; trunkline transaction abort %s %d reports the final outcome", err, unknown.ID, unknown.Serial)
+		return fmt.Errorf("%w; trunkline transaction abort %s %d reports the final outcome", err, errcode.Quote(unknown.ID), unknown.Serial)
 	}
 	if err != nil {
 		return fmt.Errorf("no line is stored: %w", err)

@@ -15,6 +15,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
@@ -175,7 +176,8 @@ func (cs *commands) publishSchedule(ctx context.Context, c *trunkline.Client, pa
 		return explainRefusal(err, subject, pattern, f)
 	}
 	if ack.Offset >= 0 && slices.ContainsFunc(m.Headers, func(h trunkline.Header) bool { return h.Name == jetstream.IDHeader }) {
-		cs.shell.Note("if this %s is a duplicate, the time of the first attempt applies; trunkline schedule ls %s shows it", jetstream.IDHeader, ack.Topic)
+		cs.shell.Note("if this %s is a duplicate, the time of the first attempt applies; trunkline schedule ls %s shows it",
+			jetstream.IDHeader, errcode.Quote(ack.Topic))
 	}
 	switch {
 	case ack.Offset < 0:

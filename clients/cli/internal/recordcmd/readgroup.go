@@ -249,7 +249,7 @@ func (g *groupReading) checkQueueTopic(ctx context.Context, c *trunkline.Client)
 	}
 	info, err := c.GroupInfo(ctx, g.group)
 	if errors.Is(err, trunkline.ErrNotFound) || err == nil && info.Settings["share"] == "records" {
-		return shell.Usage("group %s reads only %s; write trunkline sub %s --group %s", g.group, topic, topic, g.group)
+		return shell.Usage("group %s reads only %s; write trunkline sub %s --group %s", g.group, topic, errcode.Quote(topic), errcode.Quote(g.group))
 	}
 	return err
 }
@@ -271,7 +271,8 @@ func (g *groupReading) checkQueue(ctx context.Context, c *trunkline.Client) (exp
 	case explicit && !g.ack:
 		err = shell.Usage("group %s has ack=explicit, so its records are redelivered until they are acknowledged; add --ack", g.group)
 	case missing && g.ack:
-		err = shell.Usage("group %s does not exist; create it with trunkline group create %s --set share=records --set ack=explicit", g.group, g.group)
+		err = shell.Usage("group %s does not exist; create it with trunkline group create %s --set share=records --set ack=explicit",
+			g.group, errcode.Quote(g.group))
 	case !explicit && g.ack:
 		err = shell.Usage("group %s has ack=none, so its records are done when they are sent; leave out --ack, or use a group with ack=explicit", g.group)
 	case !explicit && g.bounded:

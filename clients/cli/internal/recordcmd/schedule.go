@@ -120,7 +120,8 @@ func (cs *commands) cancelSchedule(ctx context.Context, c *trunkline.Client, arg
 	case err != nil:
 		return err
 	case !cancelled:
-		return fmt.Errorf("%s has no schedule %s; it may be stored or cancelled already, and trunkline schedule ls %[1]s lists the others", stream, subject)
+		return fmt.Errorf("%s has no schedule %s; it may be stored or cancelled already, and trunkline schedule ls %s lists the others",
+			stream, subject, errcode.Quote(stream))
 	case cs.shell.JSON:
 		return cs.shell.PrintJSON(answer.Cancellation{Subject: subject, Cancelled: true})
 	}
@@ -150,7 +151,8 @@ func (cs *commands) enableSchedules(ctx context.Context, c *trunkline.Client, ar
 		isEnabled := config["allow_msg_schedules"] == true
 		if age := maxAge(config); !isEnabled && age == setting.Defaults().RetentionTime {
 			return fmt.Errorf("%s has the default retention of %s, which would end its repeating schedules; "+
-				"choose another one first, as in trunkline topic alter %[1]s --set retention.time=-1", args[0], address.FormatDuration(age))
+				"choose another one first, as in trunkline topic alter %s --set retention.time=-1",
+				args[0], address.FormatDuration(age), errcode.Quote(args[0]))
 		}
 	}
 	var subjects []string

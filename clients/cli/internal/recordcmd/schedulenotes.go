@@ -11,6 +11,7 @@ import (
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 )
 
@@ -37,8 +38,8 @@ func maxAge(config map[string]any) time.Duration {
 // noteMaxAge warns that a stream removes its schedules at some age.
 func (cs *commands) noteMaxAge(stream string, config map[string]any) {
 	if age := maxAge(config); age > 0 {
-		cs.shell.Note("a repeating schedule ends after %s, which is the retention of %s; trunkline topic alter %[2]s --set retention.time=-1 lifts that limit",
-			address.FormatDuration(age), stream)
+		cs.shell.Note("a repeating schedule ends after %s, which is the retention of %s; trunkline topic alter %s --set retention.time=-1 lifts that limit",
+			address.FormatDuration(age), stream, errcode.Quote(stream))
 	}
 }
 

@@ -153,7 +153,7 @@ func OnlyName(cmd *cobra.Command, args []string) error {
 	var meant []string
 	for _, arg := range args {
 		if strings.Contains(arg, "=") { // no name has one
-			meant = append(meant, "--set "+arg)
+			meant = append(meant, "--set "+errcode.Quote(arg))
 		}
 	}
 	if len(meant) > 0 {

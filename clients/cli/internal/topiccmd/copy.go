@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/topiccopy"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 func (cs *commands) copyCommand() *cobra.Command {
@@ -88,7 +89,7 @@ func (cs *commands) copyTopic(ctx context.Context, c *topiccopy.Copy, server str
 	end()
 	if _, incomplete := errors.AsType[*topiccopy.IncompleteError](err); incomplete {
 		cs.shell.Warn(fmt.Errorf("topic %s is incomplete, with %d records copied; delete it with trunkline topic rm %s%s, and copy again",
-			c.Destination, r.Records, c.Destination, server))
+			c.Destination, r.Records, errcode.Quote(c.Destination), server))
 	}
 	if err != nil {
 		return err

@@ -75,7 +75,7 @@ func (cs *commands) showOffsets(ctx context.Context, c *trunkline.Client, addr a
 
 // offsetError describes the error of one partition, for which the answer has only a code.
 func offsetError(place string, at trunkline.PartitionOffset) error {
-	text := fmt.Sprintf("%s cannot be looked up; trunkline get %s shows the cause", place, place)
+	text := fmt.Sprintf("%s cannot be looked up; trunkline get %s shows the cause", place, errcode.Quote(place))
 	if at.Error == errcode.OffsetOutOfRange {
 		text = fmt.Sprintf("%s stands for no offset: the partition has the offsets %d to %d", place, at.LogStart, at.HighWatermark)
 	}

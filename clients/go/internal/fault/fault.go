@@ -85,8 +85,8 @@ func TopicText(code errcode.Code, about, action, topic string) string {
 	if code != errcode.NotAllowed {
 		return Text(code, about)
 	}
-	return fmt.Sprintf("this user lacks the permission %s on topic:%s; an administrator allows it with: trunkline acl add USER %[1]s topic:%[2]s",
-		action, topic)
+	return fmt.Sprintf("this user lacks the permission %s on topic:%s; an administrator allows it with: trunkline acl add USER %[1]s topic:%[3]s",
+		action, topic, errcode.Quote(topic))
 }
 
 // Text returns a text for an error code that arrived without one. The text contains the parameter about, which names

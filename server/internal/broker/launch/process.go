@@ -20,6 +20,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/objects/objectsrpc"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
 	"github.com/trunkline-mq/trunkline/plugins/storage/storagerpc"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
@@ -86,7 +87,7 @@ func (p *Processes) Listen() (net.Listener, error) {
 	}
 	file := filepath.Join(p.data.Path, localFile)
 	if err := os.WriteFile(file, []byte(socket+"\n"+p.data.Path+"\n"), 0o600); err != nil { // a server must start on a full disk
-		p.log.Warn("trunkline --data will not find the server", "err", err, "do", "use trunkline -s unix:"+socket)
+		p.log.Warn("trunkline --data will not find the server", "err", err, "do", "use trunkline -s unix:"+errcode.Quote(socket))
 	}
 	return announced{l, file}, nil
 }

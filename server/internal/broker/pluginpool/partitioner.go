@@ -257,7 +257,7 @@ func (p *Pool) Plan(ctx context.Context, topic, by string, partitions int32) (pl
 	one, fault := p.Partitioner(by)
 	if fault != nil {
 		if p.thirdParty.awaitsReload(KindPartitioner, by) {
-			fault.Hint = fmt.Sprintf("it was configured after the start, so run trunkline plugin reload partitioner/%s --all", by)
+			fault.Hint = fmt.Sprintf("it was configured after the start, so run trunkline plugin reload partitioner/%s --all", errcode.Quote(by))
 		}
 		return plan, nil, fault
 	}

@@ -211,7 +211,7 @@ func (at *Attachments) syncPartition(ctx context.Context, t *Served, id int) err
 		case result.Mismatch != "":
 			return errcode.Wrap(errcode.NotSupported, errMismatch, fmt.Sprintf("%s stays read-only, because %s", address, result.Mismatch),
 				fmt.Sprintf("save the local records with trunkline get %[1]s --until latest --json, then run trunkline tier takeover %[1]s --discard-local, "+
-					"which moves the local logs to the folder discarded", t.Meta.Name))
+					"which moves the local logs to the folder discarded", errcode.Quote(t.Meta.Name)))
 		case err == nil && result.Failure == "":
 			return nil
 		case syncPauses.Wait(wait, try) == nil:

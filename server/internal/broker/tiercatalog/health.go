@@ -178,7 +178,7 @@ func describeStranded(topic string, id int, s tier.Status) string {
 		return ""
 	}
 	return fmt.Sprintf("; the %d records from offset %d on may be only in this cluster (trunkline get %s/%d@%d --until latest --json)",
-		s.LocalEnd-from, from, topic, id, from)
+		s.LocalEnd-from, from, errcode.Quote(topic), id, from)
 }
 
 // CauseText returns the text of an error without the code and the hint for clients.

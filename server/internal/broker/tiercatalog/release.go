@@ -94,7 +94,7 @@ func (at *Attachments) releasePartition(ctx context.Context, t *Served, id int) 
 		}
 		if result.Mismatch != "" || syncPauses.Wait(ctx, try) != nil {
 			return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the release of %s is incomplete: %s", t.address(id), reason),
-				"the topic is read-only until you repeat the request, or cancel the release with trunkline tier takeover "+t.Meta.Name)
+				"the topic is read-only until you repeat the request, or cancel the release with trunkline tier takeover "+errcode.Quote(t.Meta.Name))
 		}
 	}
 }

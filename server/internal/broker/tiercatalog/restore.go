@@ -60,7 +60,8 @@ func forgetOrigin(m *catalog.Topic) {
 // checkCopy returns an error unless a restored topic can continue with its original history without losing a record.
 func checkCopy(ctx context.Context, t *Served, source *Topic) error {
 	hasChanged := errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s has got new records or partitions since its restore", t.Meta.Name),
-		fmt.Sprintf("read the original history with trunkline tier attach %s --as NAME (the restored copy has the id %s)", source.ID, t.Meta.Tier.ID))
+		fmt.Sprintf("read the original history with trunkline tier attach %s --as NAME (the restored copy has the id %s)",
+			errcode.Quote(source.ID), t.Meta.Tier.ID))
 	if int(t.Meta.Partitions) != len(t.Meta.OriginEnds) || t.Meta.Partitions > source.Partitions {
 		return hasChanged
 	}
@@ -80,7 +81,7 @@ func checkCopy(ctx context.Context, t *Served, source *Topic) error {
 	if !canSwitch {
 		return errcode.New(errcode.NotSupported, fmt.Sprintf("the local logs of the restored topic %s do not continue its original history", t.Meta.Name),
 			fmt.Sprintf("the backup has all its records, so run trunkline topic rm %s, then trunkline tier takeover %s, and then the restore again",
-				t.Meta.Name, source.ID))
+				errcode.Quote(t.Meta.Name), errcode.Quote(source.ID)))
 	}
 	return nil
 }
@@ -132,7 +133,7 @@ func (at *Attachments) RestoreWarnings(ctx context.Context, t *Served, r *backup
 	}
 	return []string{
 		fmt.Sprintf("%s. Only if its owner is really lost (never in a restore test), add them with trunkline tier takeover %s before clients publish.",
-			what, r.TierID),
+			what, errcode.Quote(r.TierID)),
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -265,7 +266,7 @@ func DifferenceOf(topic string, partitions []answer.PartitionDifference) answer.
 	var addresses []string
 	for _, p := range partitions {
 		if p.From < p.To {
-			addresses = append(addresses, fmt.Sprintf("%s/%d@%d", topic, p.Partition, p.From))
+			addresses = append(addresses, fmt.Sprintf("%s/%d@%d", errcode.Quote(topic), p.Partition, p.From))
 		}
 	}
 	if len(addresses) > 0 {

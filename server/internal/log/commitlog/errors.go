@@ -26,7 +26,7 @@ func appendError(cfg *config, r *route, err error) *errcode.Error {
 	case errors.As(err, &full):
 		return errcode.Wrap(errcode.StorageFull, err, fmt.Sprintf("there is no room for %s", address),
 			fmt.Sprintf("nothing was written; free space, or delete records: `trunkline topic trim %s@latest` deletes all records of this "+
-				"partition, and a lower retention.bytes or retention.time deletes the oldest", address))
+				"partition, and a lower retention.bytes or retention.time deletes the oldest", errcode.Quote(address)))
 	case errors.Is(err, logio.ErrUnknown):
 		return errcode.Wrap(errcode.StorageUnknown, err, fmt.Sprintf("writing to %s failed on the way to the disk", address),
 			"the record may or may not appear; read the log before sending it again")

@@ -167,7 +167,7 @@ func (t *tieredLog) awaitManifest(ctx context.Context) {
 // ErrAttached returns the refusal of a change to an attached topic.
 func ErrAttached(topic string) *errcode.Error {
 	return errcode.New(errcode.NotSupported, fmt.Sprintf("topic %s is attached from object storage, and is read-only", topic),
-		"write to it in the cluster that owns it; only if this cluster is to own it, run trunkline tier takeover "+topic)
+		"write to it in the cluster that owns it; only if this cluster is to own it, run trunkline tier takeover "+errcode.Quote(topic))
 }
 
 // admit returns why a tiered partition refuses a write group, or nil.
@@ -186,7 +186,7 @@ func (tr *Tiering) admit(g *writeGroup) *errcode.Error {
 	}
 	if err := t.cold.Conflict(); err != nil {
 		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s takes no records, because %v", tr.cfg.address, err),
-			"nothing was written; if this cluster is to continue the topic, run trunkline tier takeover "+tr.cfg.name.Topic)
+			"nothing was written; if this cluster is to continue the topic, run trunkline tier takeover "+errcode.Quote(tr.cfg.name.Topic))
 	}
 	if t.cold.CrowdsDisk() { // a fast publisher would fill a small disk before the next tick
 		tr.segments.rollAged(tr.wholeLog)

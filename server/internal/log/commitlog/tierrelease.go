@@ -11,7 +11,7 @@ import (
 // ErrReleased returns the refusal of a change to a topic that is changing its owner.
 func ErrReleased(topic string) *errcode.Error {
 	return errcode.New(errcode.NotSupported, fmt.Sprintf("topic %s is read-only, because it is changing its owner", topic),
-		"use the cluster that takes it over; to continue in this cluster, run trunkline tier takeover "+topic)
+		"use the cluster that takes it over; to continue in this cluster, run trunkline tier takeover "+errcode.Quote(topic))
 }
 
 // checkOpenLocked refuses a write group during a release or a restore. The caller holds writeMu. t may be nil.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 	"github.com/trunkline-mq/trunkline/server/internal/mirror"
@@ -160,7 +161,7 @@ func (s *standby) reportPaused(ctx context.Context) (report mirroring.Report, _ 
 	report.Standby = s.describeRoles()
 	if s.link.Role == "" {
 		reason := "it is not clear yet which cluster is the primary; the one that alone has topics becomes the primary, " +
-			"or run trunkline mirror resume " + s.config.Name + " on the standby"
+			"or run trunkline mirror resume " + errcode.Quote(s.config.Name) + " on the standby"
 		report.Standby.Pending = []string{reason}
 		report.Warnings = []string{reason}
 		return report, nil
@@ -191,7 +192,7 @@ func (s *standby) completeReport(report *mirroring.Report, topics []*mirror.Topi
 		report.Warnings = append(report.Warnings, "the source was promoted, and "+effect+
 			"; make this cluster the standby with trunkline mirror switchover at the source")
 	case s.isSplit():
-		text := "the former primary runs, and both clusters accept writes; make it the standby with trunkline mirror switchover " + s.config.Name
+		text := "the former primary runs, and both clusters accept writes; make it the standby with trunkline mirror switchover " + errcode.Quote(s.config.Name)
 		if d.PeerRole == "" {
 			text += ", for which it needs an entry for this cluster"
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
@@ -42,7 +43,7 @@ func (s *Server) logPluginChanges() {
 		return
 	}
 	for _, c := range s.broker.Plugins().Changes(named) {
-		do := "trunkline plugin reload " + c.Kind + "/" + c.Name
+		do := "trunkline plugin reload " + c.Kind + "/" + errcode.Quote(c.Name)
 		if c.What == "removed" {
 			do = "restart the server"
 		}
