@@ -22,6 +22,12 @@ func TooFewBrokers(n int) *errcode.Error {
 		fmt.Sprintf("choose at most replicas=%d, or add brokers", n))
 }
 
+// OneReplicaUnchosen returns the error for a new topic of a cluster that would silently get one replica because of its store.
+func OneReplicaUnchosen(store string) *errcode.Error {
+	return errcode.New(errcode.BadSetting, "the store "+store+" supports only one replica, so the topic would not survive the loss of its broker",
+		"accept that with replicas=1 or topics.defaults.replicas, or choose storage=filelog")
+}
+
 // NameRecorded returns the error for a new topic whose name matches a pattern that the topic recorder records.
 func NameRecorded(name, recorder, pattern string) *errcode.Error {
 	return errcode.New(errcode.NameCollision, fmt.Sprintf("the subject %s is recorded by topic %s (%s)", name, recorder, pattern),
@@ -39,6 +45,26 @@ func (t *Topic) CheckReplicas() error {
 		t.MinInSync = 0
 	}
 	return nil
+}
+
+// CompleteInSync sets the default of min.insync for two replicas, which is both. It is stored as a value, because the
+// topics that have two replicas and no value are those of earlier releases, and must keep working with one broker.
+func (t *Topic) CompleteInSync() {
+	if t.Replicas == 2 && t.MinInSync == 0 {
+		t.MinInSync = 2
+	}
+}
+
+// AdaptInSync makes the default of min.insync follow a change of the settings. given has the keys that the change names.
+func (t *Topic) AdaptInSync(before *Topic, given []string) {
+	wasPair := before.Replicas == 2
+	keepsBoth := wasPair && before.MinInSync == 2 && t.MinInSync == 2 && !slices.Contains(given, "min.insync")
+	if keepsBoth {
+		t.MinInSync = 0
+	}
+	if !wasPair || before.MinInSync != 0 {
+		t.CompleteInSync()
+	}
 }
 
 // CheckChange returns an error if the topic with this name cannot get the settings t after it had others. Subscriptions to

@@ -105,6 +105,9 @@ func (k *kafkaKey) defaultFor(t *Topic, p Preset) string {
 	}
 	d.Replicas = t.Replicas
 	d.MinInSync = p.MinInSync(t.Replicas)
+	if t.MinInSync != 0 {
+		d.CompleteInSync()
+	}
 	return k.get(&d)
 }
 

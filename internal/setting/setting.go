@@ -359,7 +359,8 @@ func readCount(field *int, value string) bool {
 	return true
 }
 
-// InSyncMin returns how many replicas must have a record before it is committed. By default one broker may fail.
+// InSyncMin returns how many replicas must have a record before it is committed. Without min.insync, one broker may
+// fail. See CompleteInSync for topics with two replicas.
 func (t *Topic) InSyncMin() int { return cmp.Or(t.MinInSync, max(1, min(2, t.Replicas-1))) }
 
 // bytesOf reads a size with a unit, or a plain number of bytes.

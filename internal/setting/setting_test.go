@@ -104,3 +104,27 @@ func TestDescribedDefaultsAreTheRealOnes(t *testing.T) {
 		t.Errorf("%d settings are described, and %d are read", described, len(rules()))
 	}
 }
+
+func TestAdaptInSyncRequiresBothOfTwoReplicas(t *testing.T) {
+	for name, row := range map[string]struct {
+		before, next [2]int // replicas and min.insync
+		given        string
+		want         int // the stored min.insync
+	}{
+		"raised to two":           {[2]int{1, 0}, [2]int{2, 0}, "replicas", 2},
+		"lowered to two":          {[2]int{3, 0}, [2]int{2, 0}, "replicas", 2},
+		"lowered to one":          {[2]int{2, 2}, [2]int{1, 2}, "replicas", 0},
+		"named with one replica":  {[2]int{2, 2}, [2]int{1, 2}, "min.insync", 2},
+		"other change":            {[2]int{2, 2}, [2]int{2, 2}, "sync", 2},
+		"chosen value":            {[2]int{3, 1}, [2]int{2, 1}, "replicas", 1},
+		"reset by a Kafka client": {[2]int{2, 1}, [2]int{2, 0}, "", 2},
+		"earlier release":         {[2]int{2, 0}, [2]int{2, 0}, "sync", 0},
+	} {
+		before := Topic{Replicas: row.before[0], MinInSync: row.before[1]}
+		next := Topic{Replicas: row.next[0], MinInSync: row.next[1]}
+		next.AdaptInSync(&before, []string{row.given})
+		if next.MinInSync != row.want {
+			t.Errorf("%s: got min.insync=%d, want %d", name, next.MinInSync, row.want)
+		}
+	}
+}

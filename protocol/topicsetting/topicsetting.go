@@ -26,10 +26,11 @@ func All() []Setting {
 				"The default is the configuration option topics.defaults.partitions."},
 		{Key: "replicas", Range: "1 to 7, and at most the number of brokers",
 			Effect: "The replication factor, which you can raise or lower later. " +
-				"Values above 1 require storage=filelog. The default is 3 with three or more brokers, and 1 otherwise."},
+				"The default is 3. With fewer than three brokers it is 1, and rises to 3 when the cluster has grown. " +
+				"In a cluster, a store that cannot replicate, such as memory or archive, needs replicas=1."},
 		{Key: "min.insync", Range: "1 to the topic's replication factor",
 			Effect: "The minimum number of in-sync replicas required for a record to be acknowledged (acks=all) and become readable. " +
-				"The default is 2 with three or more replicas, and 1 otherwise."},
+				"The default is 2, or 1 with a single replica."},
 		{Key: "partitioner", Default: "murmur2", Range: "murmur2, crc32, fnv1a, jump, roundrobin, sticky, or a plugin's name",
 			Effect: "How record keys map to partitions. murmur2 matches Kafka, crc32 matches librdkafka, " +
 				"fnv1a matches NATS, and jump is a consistent hash. roundrobin and sticky ignore the key."},

@@ -193,6 +193,13 @@ func (c *Copy) prepare(ctx context.Context, source *trunkline.Topic) (later map[
 	}
 	if now["replicas"] == "1" { // min.insync then keeps its default, which rises with more replicas
 		delete(now, "min.insync")
+		m, err := c.To.Metadata(ctx, source.Name)
+		if err != nil {
+			return nil, err
+		}
+		if len(m.Brokers) < 3 && now["storage"] == "filelog" { // the copy gains replicas when the cluster grows
+			delete(now, "replicas")
+		}
 	}
 	config := trunkline.TopicConfig{Partitions: len(source.Partitions), Settings: now}
 	if now["cleanup"] == "" { // the source does not show this value, and the destination's default may be to compact

@@ -25,11 +25,11 @@ type Alteration struct {
 	Partitions  int32          // 0: no change
 	Chosen      ChosenReplicas // of the new partitions
 	// AcceptReorder allows keys to move to other partitions, where their new records are not ordered with earlier ones.
-	AcceptReorder   bool
-	AcceptDelete    bool            // tier=off may delete the uploaded records
-	Stream          json.RawMessage // replaces that of catalog.Topic; nil: no change
-	DryRun          bool            // the change is only checked
-	ChoosesReplicas bool            // Settings names their number, so the topic is not catalog.Topic.Early any more
+	AcceptReorder bool
+	AcceptDelete  bool            // tier=off may delete the uploaded records
+	Stream        json.RawMessage // replaces that of catalog.Topic; nil: no change
+	DryRun        bool            // the change is only checked
+	Given         []string        // the keys of the settings that the client has named
 
 	flows        func(*catalog.Topic) ([]bridging.Flow, error)         // see StoreFlow and StoreSources; nil: no change
 	marks        func([]group.RedrivePosition) []group.RedrivePosition // see StoreMarks; nil: no change
@@ -40,6 +40,7 @@ type Alteration struct {
 	needsClosed   bool                 // the change ends a release, unless another request has done so
 	needsMirror   bool                 // the change is that of a mirror or its promotion
 	needsAttached bool                 // the change is for an attached topic, and may add partitions to it
+	needsEarly    bool                 // the change adds replicas, unless a client has chosen their number meanwhile
 	needsFence    bool                 // the change makes the topic of a former primary a copy
 	isIndependent bool                 // the change concerns no other topic, so others may run beside it
 }
@@ -107,7 +108,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if t, err = b.catchUpLocked(ctx, store, t, meta); err != nil {
 		return err
 	}
-	if a.transactions && t.UsesTransactions() {
+	if a.transactions && t.UsesTransactions() || a.needsEarly && !t.Meta.Early {
 		return nil
 	}
 	set, err := b.nextSettings(ctx, store, t, a)
@@ -151,7 +152,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 		return err
 	}
 	if next.Partitions > t.Meta.Partitions {
-		return b.growLocked(ctx, store, t, growth{next, set, tier, a.Chosen})
+		return b.growLocked(ctx, store, t, growth{next, set, tier, a.Chosen, a.Given})
 	}
 	flows := meta.Bridging.Flows
 	if a.flows != nil {
@@ -170,7 +171,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 			m.Seal.Marks = a.marks(m.Seal.Marks)
 		}
 		m.Settings = set.Text()
-		m.Early = m.Early && !a.ChoosesReplicas
+		noteChosenReplicas(m, &set, a.Given)
 		m.Transactions = m.Transactions || a.transactions
 		m.Plan = next.Plan
 		if next.movesKeys {
@@ -222,6 +223,9 @@ func (b *Broker) nextSettings(ctx context.Context, store metadata.Store, t *Topi
 		return set, err
 	}
 	set.Replicas = cmp.Or(set.Replicas, t.Set.Replicas)
+	if !isInternal(t.Meta.Name) {
+		set.AdaptInSync(&t.Set, a.Given)
+	}
 	if err := set.CheckChange(t.Meta.Name, &t.Set); err != nil {
 		return set, err
 	}

@@ -93,7 +93,7 @@ func (bk *Backups) describe(ctx context.Context, t *Topic) backup.Topic {
 		Logs: make([]backup.Log, t.Meta.Partitions), Bridging: t.Meta.Lineage(),
 		Seal: t.Meta.Seal, TierID: t.Meta.Tier.ID,
 	}
-	if bk.peers.inCluster() {
+	if t.Meta.Pinned || bk.peers.inCluster() && !t.Meta.Early { // otherwise a single replica is left to the restoring cluster
 		d.Settings["replicas"] = strconv.Itoa(t.Set.Replicas)
 	}
 	if t.remote != nil {

@@ -214,6 +214,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	}
 	meta.Settings = n.Set.Text()
 	meta.Early = n.isEarly
+	meta.Pinned = !n.isEarly && n.Set.Replicas == 1
 	meta.Mirror = n.mirror
 	if n.attached != nil {
 		meta.Tier = tiercatalog.AttachedTo(n.attached.ID)

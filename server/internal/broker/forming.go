@@ -3,9 +3,7 @@ package broker
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
@@ -40,33 +38,4 @@ func (ps *Peers) AwaitFormed(ctx context.Context, limit time.Duration) bool {
 // countStaying returns the number of brokers that can get new replicas.
 func countStaying(members []Member) int {
 	return len(slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return m.Draining }))
-}
-
-// earlyNamesMax limits the topics that one problem names.
-const earlyNamesMax = 20
-
-// examineEarly reports the topics that would get more copies if they were created now. Only the controller does so.
-func (hc *HealthCheck) examineEarly(f *findings, state ClusterState) {
-	if state.Controller != hc.peers.id() || countStaying(state.Members) < replicasDefault {
-		return
-	}
-	var names []string
-	for _, t := range hc.topics.All() {
-		if t.Meta.Early && t.Set.Replicas == 1 {
-			names = append(names, t.Meta.Name)
-		}
-	}
-	if len(names) == 0 {
-		return
-	}
-	slices.Sort(names)
-	list := strings.Join(names[:min(len(names), earlyNamesMax)], ", ")
-	if len(names) > earlyNamesMax {
-		list += fmt.Sprintf(" (and %d more)", len(names)-earlyNamesMax)
-	}
-	f.health.Problems = append(f.health.Problems, Problem{
-		Kind: problemEarly, Broker: f.broker, Count: len(names),
-		What: "these topics have only one replica, because they were created while the cluster had fewer than three brokers: " + list,
-		Fix:  fmt.Sprintf("add replicas to each, as in trunkline topic alter %s --replicas %d", errcode.Quote(names[0]), replicasDefault),
-	})
 }

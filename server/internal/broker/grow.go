@@ -22,6 +22,7 @@ type growth struct {
 	set    setting.Topic
 	tier   catalog.Tier
 	chosen ChosenReplicas
+	given  []string // see Alteration
 }
 
 // growLocked adds partitions in three steps: it writes the intention to the metadata, creates the directories, and
@@ -30,6 +31,7 @@ type growth struct {
 func (b *Broker) growLocked(ctx context.Context, store metadata.Store, t *Topic, next growth) error {
 	meta, err := b.metadata.rewrite(ctx, store, t, func(m *catalog.Topic) {
 		m.Settings = next.set.Text()
+		noteChosenReplicas(m, &next.set, next.given)
 		m.Tier = next.tier
 		m.Grow = &next.Plan
 		m.GrowReference = next.reference

@@ -156,7 +156,6 @@ func (b *Broker) Restores() *Restores {
 		levels:         b.levels,
 		metadata:       b.metadata,
 		plugins:        b.plugins,
-		provisioner:    b.provisioner,
 		tiering:        b.tiering,
 		attachments:    b.Attachments(),
 		publishTimeout: b.opt.PublishTimeout,

@@ -32,7 +32,7 @@ func (pv *provisioner) replicasMax(ctx context.Context, store metadata.Store, d 
 	case !joined:
 		return 1, setting.NoCluster(), nil
 	case !d.Replicated:
-		return 1, errcode.New(errcode.BadSetting, "the store "+d.Name+" supports only one replica", "leave replicas out, or choose storage=filelog"), nil
+		return 1, errcode.New(errcode.BadSetting, "the store "+d.Name+" supports only one replica", "set replicas=1, or choose storage=filelog"), nil
 	case state.Level < ReplicasLevel:
 		return 1, errcode.New(errcode.BadSetting, "a broker of the cluster does not support replicas", "upgrade and start all brokers"), nil
 	}
@@ -54,18 +54,8 @@ func (pv *provisioner) replicasMax(ctx context.Context, store metadata.Store, d 
 	return len(brokers), setting.TooFewBrokers(len(brokers)), nil
 }
 
-// fitReplicas lowers the replicas of a topic from another cluster to what this one can store.
-func (pv *provisioner) fitReplicas(ctx context.Context, store metadata.Store, d storage.Description, set *setting.Topic) error {
-	if err := pv.peers.checkFormed(); err != nil { // before the brokers are counted
-		return err
-	}
-	most, _, err := pv.replicasMax(ctx, store, d)
-	set.Replicas = min(set.Replicas, most)
-	set.MinInSync = min(set.MinInSync, cmp.Or(set.Replicas, most))
-	return err
-}
-
-// chooseReplicas sets the default number of replicas of a new topic, or checks the number that it has.
+// chooseReplicas sets the default number of replicas of a new topic, or checks the number that it has. A topic from
+// another cluster gets at most the replicas that this cluster can store.
 func (pv *provisioner) chooseReplicas(ctx context.Context, store metadata.Store, d storage.Description, name string, n *NewTopic) error {
 	if err := pv.peers.checkFormed(); err != nil && !isInternal(name) { // see Groups.Replicate
 		return err
@@ -76,22 +66,40 @@ func (pv *provisioner) chooseReplicas(ctx context.Context, store metadata.Store,
 		}
 	}
 	most, tooMany, err := pv.replicasMax(ctx, store, d)
-	switch set := &n.Set; {
+	set := &n.Set
+	asked := set.Replicas
+	cannotReplicate := !d.Replicated && pv.peers.inCluster()
+	switch {
 	case err != nil:
 		return err
-	case isInternal(name):
+	case isInternal(name): // the groups stay available while one of two brokers is down
 		set.Replicas = min(most, replicasDefault)
-	case set.Replicas > most:
+		return set.CheckReplicas()
+	case asked > most && n.isCopy():
+		set.Replicas = most
+		n.isEarly = true
+	case asked > most:
 		return tooMany
-	case set.Replicas == 0:
+	case asked > 0:
+	case cannotReplicate && n.mirror.Mirror != "": // the source has the other copy
+		set.Replicas = 1
+	case cannotReplicate && !n.isCopy() && n.defaults.Replicas() != 1:
+		return setting.OneReplicaUnchosen(d.Name)
+	default:
 		set.Replicas, err = pv.defaultReplicas(d, n, most)
 		if err != nil {
 			return err
 		}
-		n.isEarly = set.Replicas == 1 && n.defaults.Replicas() != 1 && d.Replicated && pv.peers.inCluster()
+		n.isEarly = set.Replicas < wantedReplicas(n.defaults)
 	}
-	n.Set.MinInSync = cmp.Or(n.Set.MinInSync, n.defaults.MinInSync(n.Set.Replicas))
-	return n.Set.CheckReplicas()
+	if n.isCopy() {
+		set.MinInSync = min(set.MinInSync, set.Replicas)
+	}
+	set.MinInSync = cmp.Or(set.MinInSync, n.defaults.MinInSync(set.Replicas))
+	if !n.isCopy() || set.Replicas != asked {
+		set.CompleteInSync()
+	}
+	return set.CheckReplicas()
 }
 
 // checkReplicaChange returns an error if a topic cannot get the replicas in set.

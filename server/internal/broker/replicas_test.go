@@ -1,12 +1,16 @@
 package broker
 
 import (
+	"cmp"
+	"fmt"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
 func TestChooseReplicasFitsClusterWithoutLoweringRequests(t *testing.T) {
@@ -39,6 +43,42 @@ func TestChooseReplicasFitsClusterWithoutLoweringRequests(t *testing.T) {
 				equal(f, "replicas", n.Set.Replicas, row.replicas)
 				equal(f, "is early", n.isEarly, row.replicas == 1)
 			}
+		})
+	}
+}
+
+func TestChooseReplicasNeverGivesOneCopyUnasked(t *testing.T) {
+	restored := NewTopic{restored: &backup.RestoreTopic{}}
+	mirrored := NewTopic{mirror: mirroring.State{Mirror: "m"}}
+	for name, row := range map[string]struct {
+		brokers                 int32
+		store, settings, preset string
+		topic                   NewTopic
+		want                    string // replicas, min.insync and whether it is early, or an error code
+	}{
+		"pair":                    {2, "filelog", "replicas=2", "", NewTopic{}, "2 2 false"},
+		"pair with min.insync":    {2, "filelog", "replicas=2 min.insync=1", "", NewTopic{}, "2 1 false"},
+		"chosen single":           {1, "filelog", "replicas=1", "", NewTopic{}, "1 1 false"},
+		"single by preset":        {3, "filelog", "", "1", NewTopic{}, "1 1 false"},
+		"stream below its preset": {2, "filelog", "", "3", NewTopic{Stream: []byte("{}")}, "2 2 true"},
+		"archive":                 {3, "archive", "", "", NewTopic{}, "BAD_SETTING"},
+		"archive, small cluster":  {1, "archive", "", "3", NewTopic{}, "BAD_SETTING"},
+		"archive, chosen":         {3, "archive", "replicas=1", "", NewTopic{}, "1 1 false"},
+		"archive, preset":         {3, "archive", "", "1", NewTopic{}, "1 1 false"},
+		"archive, restored":       {3, "archive", "", "", restored, "1 1 true"},
+		"archive, mirrored":       {3, "archive", "", "", mirrored, "1 1 false"},
+		"restored into a pair":    {2, "filelog", "replicas=3", "", restored, "2 2 true"},
+		"restored into one":       {1, "filelog", "replicas=3 min.insync=3", "", restored, "1 1 true"},
+		"restored earlier pair":   {3, "filelog", "replicas=2", "", restored, "2 1 false"},
+	} {
+		runRow(t, name, func(f *fixture) {
+			f.join(row.brokers)
+			n := row.topic
+			n.Set = settingsWith(row.settings)
+			n.defaults = setting.Preset{"replicas": row.preset}
+			d := storage.Description{Name: row.store, Replicated: row.store == catalog.DefaultStore}
+			got := string(codeOf(f.provisioner.chooseReplicas(f.Context(), f.store, d, "t", &n)))
+			equal(f, "result", cmp.Or(got, fmt.Sprint(n.Set.Replicas, n.Set.InSyncMin(), n.isEarly)), row.want)
 		})
 	}
 }

@@ -35,7 +35,6 @@ type Restores struct {
 	levels         *Levels
 	metadata       *topicStore
 	plugins        *Plugins
-	provisioner    *provisioner
 	tiering        *tiercatalog.Tiering
 	attachments    *tiercatalog.Attachments
 	publishTimeout time.Duration
@@ -180,15 +179,8 @@ func (rs *Restores) writeLimits(ctx context.Context, t *Topic) (bytes, offsets i
 // createHiddenLocked creates the topic with settings that keep every record, and keep it as it is. End
 // replaces them.
 func (rs *Restores) createHiddenLocked(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (*Topic, error) {
-	store, err := rs.metadata.connect(ctx)
-	if err != nil {
-		return nil, err
-	}
 	d, err := rs.plugins.describeStore(ctx, cmp.Or(r.Storage, catalog.DefaultStore))
 	if err != nil {
-		return nil, err
-	}
-	if err := rs.provisioner.fitReplicas(ctx, store, d, &set); err != nil {
 		return nil, err
 	}
 	if len(r.Bridging.Flows) > 0 {

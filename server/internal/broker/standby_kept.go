@@ -127,6 +127,10 @@ func renamedCopy(t *Topic) NewTopic {
 		Partitions: t.Meta.Partitions, Partitioner: t.Meta.Plan.By(), Storage: t.Meta.Store(), Set: t.Set, Given: slices.Collect(maps.Keys(t.Set.Text())),
 		details: &backup.Topic{Name: t.Meta.Name, Plan: t.Meta.Plan, Logs: []backup.Log{{Transactions: t.UsesTransactions()}}},
 	}
+	if t.Meta.Early {
+		n.Set.Replicas = 0
+		n.Set.MinInSync = 0
+	}
 	if t.Set.IsExact() {
 		n.Stream = fmt.Appendf(nil, `{"exact":%q,"by_deletion":true}`, setting.Exact)
 	}

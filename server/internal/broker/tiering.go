@@ -163,18 +163,7 @@ type tierChanger struct{ *Broker }
 
 func (b tierChanger) EnsureAttached(ctx context.Context, name string, source *tiercatalog.Description, set setting.Topic) (*tiercatalog.Served, error) {
 	t, err := b.ensure(ctx, name, func(ctx context.Context) (*Topic, error) {
-		store, err := b.Metadata(ctx)
-		if err != nil {
-			return nil, err
-		}
-		d, err := b.plugins.describeStore(ctx, catalog.DefaultStore)
-		if err != nil {
-			return nil, err
-		}
 		n := NewTopic{Partitions: source.Partitions, Partitioner: source.Plan.By(), Set: set, Stream: source.Stream, attached: source}
-		if err := b.provisioner.fitReplicas(ctx, store, d, &n.Set); err != nil {
-			return nil, err
-		}
 		return b.createLocked(ctx, name, n)
 	})
 	return t.served(), err

@@ -93,8 +93,10 @@ type Topic struct {
 
 // History is the part of a Topic that the broker notes by itself. No setting shows it.
 type History struct {
-	// Early means that the topic has one replica only because the cluster had too few brokers at its creation.
+	// Early means that nobody has chosen the number of replicas, and that the topic gains more when that is possible.
 	Early bool `json:"early,omitempty"`
+	// Pinned means that a single replica was chosen, so the topic does not become Early when its server founds a cluster.
+	Pinned bool `json:"pinned,omitempty"`
 	// Transactions is set, for good, before a log of the topic gets its first transaction.
 	Transactions bool `json:"transactions,omitempty"`
 	Tier         Tier `json:"tier,omitzero"`

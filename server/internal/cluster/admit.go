@@ -148,7 +148,8 @@ func (n *Node) found(ctx context.Context, s metadata.Store, c catalog.Cluster) (
 	return c, err
 }
 
-// assignAll makes this broker the leader of all partitions in the metadata. It returns the number of topics.
+// assignAll makes this broker the leader of all partitions in the metadata, and lets their topics gain replicas later. It
+// returns the number of topics.
 func (n *Node) assignAll(ctx context.Context, s metadata.Store) (topics int, _ error) {
 	contents, err := catalog.Load(ctx, s)
 	if err != nil {
@@ -169,6 +170,13 @@ func (n *Node) assignAll(ctx context.Context, s metadata.Store) (topics int, _ e
 			all[i] = catalog.Alone(int32(n.opt.Data.BrokerID), epochs[first+i], 1)
 		}
 		if err := catalog.PutParts(ctx, s, &t, first, all); err != nil {
+			return 0, err
+		}
+		if t.Early || t.Pinned {
+			continue
+		}
+		t.Early = true // an earlier release has created the topic, and has not stored whether its replicas were chosen
+		if err := catalog.Update(ctx, s, &t); err != nil {
 			return 0, err
 		}
 	}

@@ -12,6 +12,8 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
@@ -87,5 +89,32 @@ func TestTopicsStayWithTheirBrokerWhenTwoFoundACluster(t *testing.T) {
 	}
 	if err := fresh.Admit(t.Context(), s); err != nil || fresh.Self().Broker != 2 {
 		t.Errorf("the new broker starts again as %d: %v", fresh.Self().Broker, err)
+	}
+}
+
+func TestAssignAllLetsTopicsGrowUnlessTheyArePinned(t *testing.T) {
+	quiet := slog.New(slog.DiscardHandler)
+	s, err := embedded.Open(embedded.Options{Path: filepath.Join(t.TempDir(), "m.db"), Logger: quiet})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = s.Close() })
+	isPinned := map[string]bool{"earlier": false, "chosen": true}
+	for name := range isPinned {
+		topic := catalog.Topic{Name: name, ID: datadir.RandomID(), State: catalog.Live, Partitions: 1, Epochs: []record.Epoch{0}}
+		topic.Plan = partition.Plan{Kind: partition.KindMurmur2, Partitions: 1, Version: 1}
+		topic.Pinned = isPinned[name]
+		if err := catalog.Create(t.Context(), s, &topic); err != nil {
+			t.Fatal(err)
+		}
+	}
+	n := &Node{opt: Options{Data: &datadir.Dir{BrokerID: 1}}}
+	if _, err := n.assignAll(t.Context(), s); err != nil {
+		t.Fatal(err)
+	}
+	for name := range isPinned {
+		if topic, err := catalog.Get(t.Context(), s, name); err != nil || topic.Early == isPinned[name] {
+			t.Errorf("got %+v, %v", topic, err)
+		}
 	}
 }

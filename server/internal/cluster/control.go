@@ -89,6 +89,7 @@ func (n *Node) findController(ctx context.Context, s metadata.Store) error {
 
 // maintain follows the level of the cluster, and does the controller's work that must not delay elections.
 func (n *Node) maintain(ctx context.Context) {
+	early := n.broker.EarlyTopics()
 	for backoff.AwaitTick(ctx, controlEvery) {
 		state := n.ClusterState()
 		controls := state.Controller == n.Self().Broker
@@ -97,7 +98,7 @@ func (n *Node) maintain(ctx context.Context) {
 			err = n.followLevel(ctx, controls)
 		}
 		if controls && state.Level >= broker.ReplicasLevel {
-			err = cmp.Or(n.broker.Groups().Replicate(ctx, state), n.broker.Groups().Spread(ctx))
+			err = cmp.Or(n.broker.Groups().Replicate(ctx, state), n.broker.Groups().Spread(ctx), early.Replicate(ctx, state))
 		}
 		if err != nil {
 			n.log.Debug("the cluster is not adapted to its brokers yet", "err", err)

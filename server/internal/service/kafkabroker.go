@@ -25,6 +25,7 @@ func (a clusterAdmin) brokerConfigs(_ context.Context, _ BrokerConfigs) (all []s
 	rack := ""
 	topic.Replicas = broker.DefaultReplicas(len(slices.DeleteFunc(slices.Clone(state.Members), func(m broker.Member) bool { return m.Draining })))
 	topic.Replicas = cmp.Or(defaults.Replicas(), topic.Replicas)
+	topic.CompleteInSync()
 	for _, m := range state.Members {
 		if m.ID == a.svc.BrokerID() {
 			rack = m.Rack

@@ -90,13 +90,11 @@ func (a topicAdmin) alterTopic(ctx context.Context, r request.AlterTopic) *errco
 		Partitions: r.Partitions, Partitioner: r.Partitioner,
 		AcceptReorder: r.AcceptReorder, AcceptDelete: r.AcceptDelete, Stream: r.Stream,
 	}
-	var given []string
 	for _, s := range r.Settings {
-		given = append(given, s.Key)
+		change.Given = append(change.Given, s.Key)
 	}
-	change.ChoosesReplicas = slices.Contains(given, "replicas")
 	if len(r.Settings) > 0 {
-		change.Settings = a.checked(r.Name, given, func(t *setting.Topic) *errcode.Error { return r.Settings.Apply(t.Set) })
+		change.Settings = a.checked(r.Name, change.Given, func(t *setting.Topic) *errcode.Error { return r.Settings.Apply(t.Set) })
 	}
 	return a.concealCollision(metadataError(a.broker.AlterTopicWithID(ctx, r.Name, r.ID, change)), r.Name)
 }

@@ -35,7 +35,7 @@ type topicFeature struct {
 var topicFeatures = map[string]topicFeature{
 	"Several partitions": {settings: "partitions=2", shown: `"partition":1`},
 	"Replication":        {settings: "replicas=2", shown: `"replicas":2`},
-	"Memory storage":     {settings: "storage=memory retention.bytes=1MiB", shown: `"storage":"memory"`, onlyAtCreate: true},
+	"Memory storage":     {settings: "storage=memory replicas=1 retention.bytes=1MiB", shown: `"storage":"memory"`, onlyAtCreate: true},
 	"Transactions":       {use: (*combinedTopic).commitTransaction},
 	"Tiered storage":     {settings: "tier=on", shown: `"tier":"on"`},
 	"Compaction":         {settings: "cleanup=compact", shown: `"cleanup":"compact"`},

@@ -229,7 +229,7 @@ func TestMarkerThatAnUncleanElectionLosesIsWrittenAgain(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		p := startTransactor(t, testcluster.Options{}, true)
 		c := p.cluster
-		c.CreateTopic("a", "partitions=1 replicas=2")
+		c.CreateTopic("a", "partitions=1 replicas=2 min.insync=1")
 		placed := c.WaitInSync("a")[0]
 		leader := c.Broker(placed.Leader)
 		follower := c.Broker(placed.Replicas[0] + placed.Replicas[1] - placed.Leader)

@@ -149,21 +149,25 @@ func TestWaitingPublishDoesNotDelayAStop(t *testing.T) {
 	})
 }
 
-func TestEarlyTopicsAreReportedUntilTheirReplicasAreChosen(t *testing.T) {
+func TestEarlyTopicsGainReplicasOrAreReported(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, testcluster.Options{Brokers: 1, Kafka: true})
 		first := c.Brokers[0]
 		scenario.Ask(t, first, "SEND a x", "+OK")
 		wantKafkaCode(t, first, kafkaconn.CreateTopic("b", 1, -1), 0)
 		wantKafkaCode(t, first, kafkaconn.CreateTopic("chosen", 1, 1), 0)
-		scenario.Ask(t, first, "TOPIC CREATE single replicas=1", "+OK")
+		const topic = `{"name":"m","origin":"test","storage":"memory","settings":{"retention.bytes":"1MiB"},"plan":{"kind":"murmur2"},"logs":[{}]}`
+		for _, step := range []string{"BEGIN", "END"} {
+			scenario.Ask(t, first, fmt.Sprintf("RESTORE %s 0 %d\r\n%s", step, len(topic), topic), "DATA")
+		}
 		c.Add()
 		scenario.AwaitHealth(t, c)
 		third := c.Add()
-		scenario.AwaitAnswer(t, third, "CLUSTER INFO", `than three brokers: a, b"`)
-		scenario.Ask(t, third, "TOPIC ALTER a replicas=3", "+OK")
-		scenario.AwaitAnswer(t, third, "CLUSTER INFO", "trunkline topic alter b --replicas 3")
-		scenario.Ask(t, third, "TOPIC ALTER b replicas=1", "+OK")
+		scenario.AwaitInSync(t, third, "a", 3)
+		scenario.AwaitInSync(t, third, "b", 3)
+		scenario.AwaitAnswer(t, third, "TOPIC INFO chosen", `"replicas":1,`)
+		scenario.AwaitAnswer(t, third, "CLUSTER INFO", `nobody has chosen that: m"`)
+		scenario.Ask(t, third, "TOPIC ALTER m replicas=1", "+OK")
 		scenario.AwaitHealth(t, c)
 	})
 }

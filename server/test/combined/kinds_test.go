@@ -33,7 +33,7 @@ var kinds = []*kind{
 	{name: "partitioned and compacted", settings: "cleanup=compact", wide: true, limits: model.Limits{Compacted: true}},
 	{name: "partitioned stream", stream: object{}, subjects: true, wide: true},
 	{name: "size-limited", settings: "retention.bytes=128KiB", limits: model.Limits{Bytes: 128 << 10}},
-	{name: "memory", settings: "storage=memory retention.bytes=16MiB", volatile: true, limits: model.Limits{Bytes: 8 << 20}},
+	{name: "memory", settings: "storage=memory replicas=1 retention.bytes=16MiB", volatile: true, limits: model.Limits{Bytes: 8 << 20}},
 	{name: "tiered", settings: tierSettings, tiered: true},
 	{name: "tiered and size-limited", settings: tierSettings + " retention.bytes=128KiB", tiered: true, limits: model.Limits{Bytes: 128 << 10}},
 	{name: "tiered stream", stream: object{}, subjects: true, tiered: true},

@@ -56,7 +56,7 @@ func Command(sh *shell.Shell) *cobra.Command {
 		}),
 	}
 	create.Flags().IntVar(&config.Partitions, "partitions", 0, "number of partitions, `N`; default is the server's")
-	create.Flags().IntVar(&replicas, "replicas", 0, "replication factor `N`; default is 3 with three or more brokers, otherwise 1")
+	create.Flags().IntVar(&replicas, "replicas", 0, "replication factor `N`; default is 3, and 1 until there are three brokers")
 	create.Flags().StringVar(&store, "storage", "", "storage plugin `NAME`: filelog, memory or archive; cannot be changed later; default is filelog")
 	create.Flags().StringArrayVar(&settings, "set", nil, "a setting, `key=value`, as listed above; repeatable")
 	completeSetFlag(create, true)

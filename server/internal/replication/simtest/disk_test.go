@@ -233,7 +233,7 @@ func TestPartitionInMemoryRestartsWithoutItsDirectory(t *testing.T) {
 	for _, removed := range []bool{false, true} {
 		sim.Run(t, func(t *testing.T) {
 			c := sim.Start(t, testcluster.Options{})
-			c.CreateTopic("m", "storage=memory retention.bytes=1MiB")
+			c.CreateTopic("m", "storage=memory replicas=1 retention.bytes=1MiB")
 			lost := c.Broker(scenario.LeadersOf(t, c.Brokers[0], "m")[0])
 			wantSuccess(t, lost, "SEND m old")
 			var subscribers []*nats.Subscription
@@ -275,7 +275,7 @@ func TestRetentionBySizeKeepsItsBytesAndTheNewestBatch(t *testing.T) {
 		}{
 			{"small", "retention.bytes=100000", 1},
 			{"large", "retention.bytes=450000", 3},
-			{"memory", "retention.bytes=450000 storage=memory", 2},
+			{"memory", "retention.bytes=450000 storage=memory replicas=1", 2},
 		} {
 			c.CreateTopic(row.topic, row.settings)
 			for range 4 {

@@ -60,7 +60,7 @@ func TestExplicitSettingsOverrideTopicDefaults(t *testing.T) {
 			{"subjects=r.>", "cleanup=delete replicas=2"},
 			{"subjects=s.> cleanup=compact", "cleanup=compact,compact.lag"},
 			{"min.insync=3", "replicas=3"},
-			{"storage=memory retention.bytes=1MiB", "cleanup=delete replicas=1"},
+			{"storage=memory retention.bytes=1MiB replicas=1", "cleanup=delete replicas=1"},
 		} {
 			topic := fmt.Sprint("t", i)
 			scenario.Ask(t, b, "TOPIC CREATE "+topic+" "+row.given, "+OK")
@@ -175,5 +175,38 @@ func TestRestoredTopicsGetNoDefaults(t *testing.T) {
 		}
 		wantSettings(t, b, "t", "retention.time=7d retention.bytes=-1")
 		scenario.Ask(t, b, "SEND t without a key", "+OK")
+	})
+}
+
+func TestTopicsGainReplicasUnlessTheirNumberWasChosen(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{Brokers: 1})
+		b := c.Brokers[0]
+		for _, request := range []string{
+			"SEND automatic x", "TOPIC CREATE chosen replicas=1", "TOPIC CREATE altered", "TOPIC ALTER altered replicas=1",
+			"TOPIC CREATE widened", "TOPIC ALTER widened replicas=1 partitions=2 accept_reorder=true",
+		} {
+			scenario.Ask(t, b, request, "+OK")
+		}
+		scenario.CreateStream(t, b, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}})
+		c.Add()
+		c.Add()
+		for _, topic := range []string{"automatic", "S"} {
+			scenario.AwaitInSync(t, b, topic, 3)
+			wantSettings(t, b, topic, "replicas=3 min.insync=2")
+		}
+		for _, topic := range []string{"chosen", "altered", "widened"} {
+			wantSettings(t, b, topic, "replicas=1")
+		}
+	})
+}
+
+func TestDefaultMinInSyncFollowsTheReplicas(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		b := sim.Start(t, testcluster.Options{}).Brokers[0]
+		for _, row := range [][2]string{{"CREATE t replicas=2", "2"}, {"ALTER t replicas=1", "1"}, {"ALTER t replicas=2", "2"}} {
+			scenario.Ask(t, b, "TOPIC "+row[0], "+OK")
+			wantSettings(t, b, "t", "min.insync="+row[1])
+		}
 	})
 }

@@ -108,7 +108,7 @@ func TestDrainKeepsRacksAndListsUnmovableReplicas(t *testing.T) {
 	harness.Eventually(t, "the groups need only two replicas", func() bool {
 		return !strings.Contains(scenario.Query(brokers[0], "CLUSTER INFO"), "under_replicated")
 	})
-	run("trunkline topic create m --partitions 2 --set storage=memory --set retention.bytes=8MiB && trunkline cluster undrain 3", true, "…")
+	run("trunkline topic create m --partitions 2 --replicas 1 --set storage=memory --set retention.bytes=8MiB && trunkline cluster undrain 3", true, "…")
 	run("trunkline cluster drain 2", false, "…STUCK…its store, memory, cannot copy records…partitions that cannot move: 1; …")
 	run("trunkline cluster rm 2", false, "…broker 2 still has replicas of m/…")
 }

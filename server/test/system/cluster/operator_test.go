@@ -169,7 +169,7 @@ func TestRunningGroupsFollowAnUncleanElection(t *testing.T) {
 	c := testcluster.Start(t, scenario.Options(3))
 	at := c.Brokers[0]
 	scenario.Ask(t, at, "GROUP CREATE billing", "+OK") // its broker runs the groups
-	scenario.Ask(t, at, "TOPIC CREATE orders partitions=9 replicas=2", "+OK")
+	scenario.Ask(t, at, "TOPIC CREATE orders partitions=9 replicas=2 min.insync=1", "+OK")
 	scenario.AwaitHealth(t, c)
 	found := regexp.MustCompile(`"partition":(\d),[^{]*"isr":\[2,3\]`).FindStringSubmatch(scenario.Query(at, "METADATA orders"))
 	if found == nil {

@@ -209,10 +209,11 @@ func TestPartitionsNeedBrokerWithTheirStore(t *testing.T) {
 			e.sha256 = strings.Repeat("0", 64)
 		}
 	})
-	b[2].ok("TOPIC CREATE one partitions=4 storage=onefile")
+	wantRefusal(t, b[2].ask("TOPIC CREATE one storage=onefile"), "BAD_SETTING", "replicas=1")
+	b[2].ok("TOPIC CREATE one partitions=4 storage=onefile replicas=1")
 	b[2].ok("TOPIC ALTER one partitions=6 retention.time=1d accept_reorder=true")
 	wantRefusal(t, b[0].ask("TOPIC CREATE two storage=moody replicas=3"), "BAD_SETTING", "[3] lack the store moody")
-	b[2].ok("TOPIC CREATE two partitions=6 storage=moody")
+	b[2].ok("TOPIC CREATE two partitions=6 storage=moody replicas=1")
 	want := func(topic string, brokers ...int) {
 		t.Helper()
 		if got := b[2].replicas(topic); !slices.Equal(got, brokers) {

@@ -286,7 +286,6 @@ func TestStandaloneServerFoundsClusterWhenAllStartTogether(t *testing.T) {
 	}
 	starts.Wait()
 	joined := testcluster.BrokerOf(t, servers[0])
-	must(t, joined, "TOPIC ALTER t replicas=3")
 	joined.WaitFor("t", "three replicas are in sync", func(p testcluster.Partition) bool { return len(p.ISR) == 3 })
 	servers[2].Kill()
 	wantWorking(t, joined)
