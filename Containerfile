@@ -12,6 +12,7 @@ ENV PATH=/usr/bin
 # The image has no /tmp, which --ephemeral would need.
 ENV TMPDIR=/var/lib/trunkline
 # These go before the configuration file: inside a container, the loopback address cannot be reached from outside.
+# The server therefore starts only with users and TLS, or with TRUNKLINE_INSECURE, which the image must never set.
 ENV TRUNKLINE_LISTEN=0.0.0.0:8765 TRUNKLINE_HTTP=0.0.0.0:8766
 EXPOSE 8765 8766
 USER 65532:65532

@@ -4,7 +4,7 @@
 
 GUEST := bin/guest
 # The commit of the release from which the package is upgraded.
-PREVIOUS_RELEASE := f6ca2563
+PREVIOUS_RELEASE := 915323c6
 
 DEPLOY_PACKAGES = $(strip \
 	$(call unless-installed,qemu-system-x86_64,qemu-system-x86) \

@@ -12,6 +12,8 @@ services:
     cap_drop: [ALL]
     stop_grace_period: 5m
     environment:
+      # Only this machine and the other containers reach the ports. Remove this before you publish a port elsewhere.
+      TRUNKLINE_INSECURE: anonymous,plaintext
       TRUNKLINE_AUTH_OPEN_HTTP: localhost
       # The first address is for other containers, and the second for this machine.
       TRUNKLINE_KAFKA_LISTEN: 0.0.0.0:29092,0.0.0.0:9092

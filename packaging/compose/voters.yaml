@@ -18,6 +18,8 @@ x-environment: &environment
   TRUNKLINE_CLUSTER_SECRET: ${TRUNKLINE_CLUSTER_SECRET:?set it to at least 16 random characters}
   # NATS clients on this machine cannot resolve the brokers' names.
   TRUNKLINE_CLUSTER_NO_ADVERTISE: "true"
+  # Only this machine and the other containers reach the ports. Remove this before you publish a port elsewhere.
+  TRUNKLINE_INSECURE: anonymous,plaintext
   TRUNKLINE_AUTH_OPEN_HTTP: localhost
   # The first address is for other containers, and the second for this machine.
   TRUNKLINE_KAFKA_LISTEN: 0.0.0.0:29092,0.0.0.0:9092

@@ -21,9 +21,10 @@ resources:
   limits: {memory: 2Gi}
 
 # Additional configuration options, as in conf/trunkline-full.yaml. A change causes a rolling restart.
+# They go into a ConfigMap, so the chart refuses passwords, tokens and keys here.
 config: {}
 
-# The first administrator. Without one, every client may read and delete everything.
+# The first administrator. Turning it off needs anonymous in config.insecure.
 admin:
   enabled: true
   name: admin
@@ -44,13 +45,13 @@ sso:
     audience: trunkline
 
 tls:
-  secretName: "" # a Secret with tls.crt, tls.key and ca.crt; empty: no TLS
+  secretName: "" # a Secret with tls.crt, tls.key and ca.crt; empty: no TLS, and the chart accepts the risk plaintext
 
 kafka:
   enabled: true # port 9092
 
 # One load balancer for each broker, for clients outside Kubernetes. Kafka clients use its port 9094.
-# Most clouds make them public, unless annotations or sourceRanges restrict them.
+# Most clouds make them public, so they need tls.secretName and the administrator, or else sourceRanges.
 external:
   enabled: false
   domain: "" # POD.DOMAIN must resolve to the balancer of that pod
@@ -62,6 +63,7 @@ external:
 voters: 0
 
 # A separate metadata store. If you set no voters and list no servers, the chart starts its own ZooKeeper ensemble.
+# A store that you list needs credentials, or open-metadata in config.insecure.
 zookeeper:
   servers: [] # HOST:PORT each
   digestSecret: "" # a Secret whose key digest is USER:PASSWORD

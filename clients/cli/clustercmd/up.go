@@ -57,6 +57,7 @@ needs etcd (Debian: etcd-server). A new cluster uses ZooKeeper if it is installe
 directory keeps its metadata store.
 
 With --zookeeper or --etcd, the command uses an existing metadata store, and does not remove its keys afterwards.
+A store on another machine needs credentials, such as TRUNKLINE_ZOOKEEPER_DIGEST, or TRUNKLINE_INSECURE=open-metadata.
 Environment variables such as TRUNKLINE_LIMITS_PAYLOAD=4MiB apply to all brokers.`
 
 // storeNames are the values of --metadata.

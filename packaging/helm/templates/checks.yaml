@@ -44,16 +44,6 @@
 {{- fail "the Secrets of tier are for a bucket; also set config.tier.url" }}
 {{- end }}
 
-{{- if dig "tier" "secret_key" "" .Values.config }}
-{{- fail "config is not secret; set tier.credentialsSecret instead of config.tier.secret_key" }}
-{{- end }}
-
-{{- range list "password" "token" "key" }}
-{{- if dig "schemas" . "" $.Values.config }}
-{{- fail (printf "config is not secret; set TRUNKLINE_SCHEMAS_%s from a Secret in extraEnv instead of config.schemas.%s" (upper .) .) }}
-{{- end }}
-{{- end }}
-
 {{- $provider := include "trunkline.kubernetesProvider" . | fromYaml }}
 {{- if and $provider (dig "auth" "plugin" "" .Values.config) }}
 {{- fail "a broker has one auth plugin; set sso.kubernetes.enabled or config.auth.plugin, not both" }}
@@ -64,9 +54,6 @@
 {{- range dig "auth" "oidc" list .Values.config }}
 {{- if and $provider (or (eq .name $provider.name) (eq .issuer $provider.issuer)) }}
 {{- fail "sso.kubernetes.enabled adds the provider k8s; remove the provider with its name or issuer from config.auth.oidc" }}
-{{- end }}
-{{- if .client_secret }}
-{{- fail "config is not secret; set sso.secretName and client_secret_file instead of client_secret" }}
 {{- end }}
 {{- end }}
 
@@ -114,3 +101,5 @@
 {{- fail (printf "the %d voters would lose their majority; see docs/reference/containers.md for how to remove voters" $votersBefore) }}
 {{- end }}
 {{- end }}
+
+{{- include "trunkline.checkRisks" . }}

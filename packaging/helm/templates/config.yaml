@@ -5,6 +5,9 @@
 {{- /* The merge has replaced this list, which includes config.auth.oidc. */ -}}
 {{- $_ := set $config.auth "oidc" . -}}
 {{- end -}}
+{{- with include "trunkline.insecure" . | fromJsonArray -}}
+{{- $_ := set $config "insecure" . -}}
+{{- end -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:

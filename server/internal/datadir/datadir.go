@@ -258,6 +258,32 @@ func readPID(f vfs.File) string {
 	return "pid unknown"
 }
 
+// properties are the entries of meta.properties.
+type properties map[string]string
+
+func parseProperties(text []byte) properties {
+	props := properties{}
+	for scan := bufio.NewScanner(bytes.NewReader(text)); scan.Scan(); {
+		if k, v, ok := strings.Cut(scan.Text(), "="); ok && !strings.HasPrefix(k, "#") {
+			props[strings.TrimSpace(k)] = strings.TrimSpace(v)
+		}
+	}
+	return props
+}
+
+func (p properties) hasUsers() bool {
+	return p["format"] == strconv.Itoa(FormatUsers) || p["users"] == "true"
+}
+
+// HadUsers works like Dir.HasUsers for the directory at path, which may be missing or in use.
+func HadUsers(path string) (bool, error) {
+	text, err := vfs.ReadFile(vfs.OS(), filepath.Join(path, propertiesName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return parseProperties(text).hasUsers(), err
+}
+
 // identify reads meta.properties, or writes it for a new directory.
 func (d *Dir) identify() error {
 	path := filepath.Join(d.Path, propertiesName)
@@ -271,12 +297,7 @@ func (d *Dir) identify() error {
 	if err != nil {
 		return explain(d.Path, err)
 	}
-	props := map[string]string{}
-	for scan := bufio.NewScanner(strings.NewReader(string(b))); scan.Scan(); {
-		if k, v, ok := strings.Cut(scan.Text(), "="); ok && !strings.HasPrefix(k, "#") {
-			props[strings.TrimSpace(k)] = strings.TrimSpace(v)
-		}
-	}
+	props := parseProperties(b)
 	format, err := strconv.Atoi(props["format"])
 	switch {
 	case err != nil && props["format"] == "" && props["version"] != "":
@@ -305,7 +326,7 @@ func (d *Dir) identify() error {
 			d.Path, id, d.BrokerID, id)
 	}
 	d.ClusterID, d.BrokerID, d.ID = props["cluster.id"], id, props["directory.id"]
-	d.hasUsers.Store(format == FormatUsers || props["users"] == "true")
+	d.hasUsers.Store(props.hasUsers())
 	if format == FormatJournal || props["journal"] == "true" {
 		d.journalFormat = max(format, Format7)
 	}

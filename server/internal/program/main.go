@@ -83,6 +83,9 @@ func run(args, env []string, stderr io.Writer) int {
 	if err := prepare(&cfg, stderr); err != nil {
 		return refuse(err, stderr)
 	}
+	if err := checkRisks(&cfg); err != nil {
+		return refuse(err, stderr)
+	}
 	printWarnings(cfg.Warnings, stderr)
 	if cfg.Test {
 		from := "no file, the defaults"
@@ -105,7 +108,11 @@ func run(args, env []string, stderr io.Writer) int {
 	if cfg.File != "" {
 		p.log.Info("configuration read", "file", cfg.File)
 	}
-	if err := p.serve(); err != nil {
+	err = p.serve()
+	if _, isRefused := errors.AsType[*config.Error](err); isRefused {
+		return refuse(err, out)
+	}
+	if err != nil {
 		_, _ = fmt.Fprintf(out, "trunkline-server: %v\n", err)
 		return exitFailed
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 	"github.com/trunkline-mq/trunkline/server/internal/program/server"
 )
@@ -49,9 +50,6 @@ func prepare(cfg *config.Config, stderr io.Writer) error {
 		}
 		cfg.Warnings = append(cfg.Warnings, "the secret of "+key+" is still accepted; remove that option when all brokers run with the new secret")
 	}
-	if cfg.TLS.AllowPlain && cfg.TLS.CertFile != "" {
-		cfg.Warnings = append(cfg.Warnings, "connections without TLS are still accepted; remove tls.allow_plain when all clients and brokers use TLS")
-	}
 	oversized := oversizedConfigs(*cfg)
 	if cfg.Test && oversized != nil {
 		return &config.Error{Faults: oversized}
@@ -64,6 +62,29 @@ func prepare(cfg *config.Config, stderr io.Writer) error {
 		cfg.Warnings = append(cfg.Warnings, err.Error())
 	}
 	return checkLogins(cfg)
+}
+
+// checkRisks refuses an exposed server before it opens a port or changes its data directory. The directory shows whether
+// there are users, but a broker that is new to its cluster learns that only from the metadata store. So its start is
+// refused here only if users would make no difference, and the server checks again before it serves clients.
+func checkRisks(cfg *config.Config) error {
+	hasUsers, readErr := datadir.HadUsers(cfg.Data)
+	refusal, isRefused := errors.AsType[*config.Error](cfg.CheckRisks(hasUsers))
+	if !isRefused {
+		return nil
+	}
+	isCertain := readErr == nil && cfg.Metadata == config.MetadataEmbedded
+	switch {
+	case isCertain || cfg.CheckRisks(true) != nil:
+	case !cfg.Test:
+		return nil
+	case readErr != nil:
+		refusal.Faults = append(refusal.Faults, fmt.Sprintf("stored users would count, but %v; repeat this as the server's user", readErr))
+	default:
+		refusal.Faults = append(refusal.Faults,
+			"this check sees only the users that the data directory records; a broker that joins a cluster with users starts without auth.admin")
+	}
+	return refusal
 }
 
 // oversizedConfigs returns a fault for each plugin that cannot start, because its configuration is too large.

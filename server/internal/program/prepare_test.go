@@ -85,3 +85,39 @@ func TestPrepareRefusesAnOversizedPluginConfigurationOnlyInATest(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckRisksCountsTheUsersOfTheDataDirectory(t *testing.T) {
+	const cluster = " --zookeeper 127.0.0.1:1"
+	for name, tc := range map[string]struct {
+		flags, identity string
+		starts, isValid bool
+	}{
+		"a new server":                {"--insecure plaintext", "", false, false},
+		"no users":                    {"--insecure plaintext", "format=7\nusers=false\n", false, false},
+		"users":                       {"--insecure plaintext", "format=7\nusers=true\n", true, true},
+		"users in an early format":    {"--insecure plaintext", "format=3\n", true, true},
+		"users without TLS":           {"", "format=3\n", false, false},
+		"a broker with users":         {"--insecure plaintext" + cluster, "format=3\n", true, true},
+		"a broker that may get users": {"--insecure plaintext" + cluster, "", true, false},
+		"a broker without TLS":        {cluster, "", false, false},
+	} {
+		data := t.TempDir()
+		if tc.identity != "" {
+			if err := os.WriteFile(filepath.Join(data, "meta.properties"), []byte(tc.identity), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		args := append(strings.Fields(tc.flags), "-c", os.DevNull, "--data", data, "--listen", "192.0.2.1:1")
+		cfg, _, err := config.Open(args, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := checkRisks(&cfg); (err == nil) != tc.starts {
+			t.Errorf("%s: %v", name, err)
+		}
+		var out strings.Builder
+		if code := run(append(args, "-t"), nil, &out); (code == exitOK) != tc.isValid {
+			t.Errorf("%s: -t exits with %d: %s", name, code, &out)
+		}
+	}
+}

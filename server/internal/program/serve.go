@@ -140,7 +140,7 @@ func (p *program) handleSignals(s *server.Server) error {
 
 // reload applies a changed configuration, either all of it or nothing. The certificates are read in both cases.
 func (p *program) reload(s *server.Server) {
-	next, ok := p.readAgain()
+	next, ok := p.readAgain(s.Service().Gate().HasUsers())
 	if !ok {
 		s.ReloadCertificates()
 		return
@@ -152,10 +152,13 @@ func (p *program) reload(s *server.Server) {
 }
 
 // readAgain returns the configuration if a running server can apply it. Otherwise it logs the reason.
-func (p *program) readAgain() (_ config.Reading, ok bool) {
+func (p *program) readAgain(hasUsers bool) (_ config.Reading, ok bool) {
 	next, err := p.source.Read()
 	if oversized := oversizedConfigs(next.Config); err == nil && oversized != nil {
 		err = &config.Error{Faults: oversized}
+	}
+	if err == nil {
+		err = next.Config.CheckRisks(hasUsers)
 	}
 	if faulty, ok := errors.AsType[*config.Error](err); ok {
 		p.log.Error("configuration not reloaded, because it has errors; nothing was changed", "faults", len(faulty.Faults))

@@ -67,6 +67,9 @@ type Tuning struct {
 	AutoCreateOwn bool   // exception: publishes by NATS libraries create no topics
 	Anonymous     string // the user of clients without a login; may be empty
 
+	// FirstUserRefusal is set if the configuration is valid only without users, because the HTTP port would expose their logins.
+	FirstUserRefusal *errcode.Error
+
 	SessionMax            time.Duration // of a login through the auth plugin; 0: only its expiry limits it
 	TransactionTimeoutMax time.Duration // 0: txn.TimeoutMax
 }

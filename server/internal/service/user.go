@@ -178,12 +178,34 @@ func (a userAdmin) userToPut(users *access.Set, r request.PutUser) (*access.User
 	return a.newUser(users, r.Name)
 }
 
-// checkFirstUser refuses a first user that a stranger adds, or that would lock out the clients of a migration.
-func (c *Caller) checkFirstUser(users *access.Set, name string) *errcode.Error {
-	if !users.IsEmpty() || c.User() == access.Local {
+// CheckHTTPClient refuses a client on another machine if the HTTP port was opened to the network only for monitoring, and
+// users have arrived since, through another broker or a mirror.
+func (s *Service) CheckHTTPClient(address string) *errcode.Error {
+	if s.tuned.Load().FirstUserRefusal == nil || !s.gate.HasUsers() || isLoopback(address) {
 		return nil
 	}
-	if from, _ := netip.ParseAddrPort(c.Address()); !from.Addr().Unmap().IsLoopback() {
+	return errcode.New(errcode.NotAllowed, "the server has users now, and its HTTP port is not configured for logins from other machines",
+		"run trunkline-server -t on the server's machine, which names the missing options")
+}
+
+func isLoopback(address string) bool {
+	from, _ := netip.ParseAddrPort(address)
+	return from.Addr().Unmap().IsLoopback()
+}
+
+// checkFirstUser refuses a first user that a stranger adds, that would lock out the clients of a migration, or after which
+// the server would refuse its next start.
+func (c *Caller) checkFirstUser(users *access.Set, name string) *errcode.Error {
+	if !users.IsEmpty() {
+		return nil
+	}
+	if refusal := c.svc.tuned.Load().FirstUserRefusal; refusal != nil {
+		return refusal
+	}
+	if c.User() == access.Local {
+		return nil
+	}
+	if !isLoopback(c.Address()) {
 		return c.refuse(errcode.New(errcode.NotAllowed, "the first user is added on a broker's machine",
 			"connect there over loopback, or name the data directory with --data, or set auth.admin"))
 	}

@@ -37,6 +37,9 @@ func ExtendLogin(w http.ResponseWriter, as gate.Login) {
 }
 
 func logIn(svc *service.Service, r *http.Request) (*service.Client, gate.Login, *errcode.Error) {
+	if err := svc.CheckHTTPClient(r.RemoteAddr); err != nil {
+		return nil, gate.Login{}, err
+	}
 	var p access.Proof
 	p.User, p.Password, _ = r.BasicAuth()
 	p.Token = access.BearerToken(r.Header.Get("Authorization"))

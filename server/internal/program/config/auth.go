@@ -21,6 +21,7 @@ type Auth struct {
 	AnonymousUser     string // empty: all clients log in once there are users
 	OpenHTTP          string // "true", "false" or "localhost"
 	Timeout           time.Duration
+	AcceptedRisks     []string // the option insecure
 
 	OIDC       []oidc.Provider // with absolute paths
 	Plugin     string          // AuthOIDC, or the name of a third party's plugin; empty: there is no auth plugin

@@ -43,7 +43,8 @@ func (l *loader) flagSet() (*pflag.FlagSet, options) {
 	f.Lookup("lost-brokers").DefValue = ""
 	for _, k := range l.keys {
 		if k.flag != "" {
-			f.Var(&flagValue{text: strings.Trim(fmt.Sprint(k.def), "[]"), word: placeholders()[k.flag]}, k.flag, k.effect)
+			value := &flagValue{text: strings.Trim(fmt.Sprint(k.def), "[]"), word: placeholders()[k.flag], isRepeatable: k.name == insecureKey}
+			f.Var(value, k.flag, k.effect)
 		}
 	}
 	return f, opt
@@ -58,15 +59,25 @@ func natsDefaults() map[string]string {
 func placeholders() map[string]string {
 	return map[string]string{"data": "DIR", "listen": "HOST:PORT", "http": "HOST:PORT", "advertise": "HOST:PORT", "broker-id": "N",
 		"kafka": "HOST:PORT", "websocket": "HOST:PORT", "rack": "NAME", "metadata": "NAME",
-		"zookeeper": "HOST:PORT,...", "etcd": "HOST:PORT,...", "voters": "HOST:PORT,..."}
+		"zookeeper": "HOST:PORT,...", "etcd": "HOST:PORT,...", "voters": "HOST:PORT,...", insecureKey: "RISK,..."}
 }
 
 // flagValue is a flag's text as it was given; a word is shown in place of a type.
-type flagValue struct{ text, word string }
+type flagValue struct {
+	text, word   string
+	isRepeatable bool // each use of the flag adds to a list
+}
 
-func (v *flagValue) String() string     { return v.text }
-func (v *flagValue) Set(s string) error { v.text = s; return nil }
-func (v *flagValue) Type() string       { return v.word }
+func (v *flagValue) String() string { return v.text }
+func (v *flagValue) Type() string   { return v.word }
+
+func (v *flagValue) Set(s string) error {
+	if v.isRepeatable && v.text != "" && s != "" {
+		s = v.text + "," + s
+	}
+	v.text = s
+	return nil
+}
 
 // Usage returns the text of --help.
 func Usage() string {

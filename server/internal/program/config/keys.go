@@ -57,7 +57,7 @@ func keys() []key {
 			"The default changes to quorum if you set cluster.voters, to zookeeper if you set zookeeper.servers, and to etcd if you set etcd.servers.",
 			parsed(MetadataEmbedded+", "+MetadataZookeeper+", "+MetadataEtcd+", "+MetadataQuorum+", or a plugin's name",
 				func(c *Config, s string) error { c.Metadata = s; return nil })},
-	}, kafkaKeys(), webSocketKeys(), tlsKeys(), authKeys(), zookeeperKeys(), etcdKeys(), voterKeys(), clusterKeys(), []key{
+	}, kafkaKeys(), webSocketKeys(), insecureKeys(), tlsKeys(), authKeys(), zookeeperKeys(), etcdKeys(), voterKeys(), clusterKeys(), []key{
 		{"topics.auto_create", "own", "", "Whether publishing to a topic that does not exist creates it. With own, " +
 			"NATS libraries create no topics, and all other clients do. A publish with a reply subject never creates a topic.",
 			autoCreate()},

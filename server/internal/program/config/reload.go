@@ -14,7 +14,7 @@ func reloadable() []string {
 		"topics.auto_create", "topics.auto_create_max", "topics.defaults.partitions",
 		"limits.connections", "limits.subscriptions", "limits.pending", "limits.pending_total", "limits.write_deadline", "limits.transaction_timeout",
 		"limits.lame_duck_grace", "limits.lame_duck_spread", bridgesKey, mirrorsKey, "log.level", "auth.anonymous_user", "auth.timeout",
-		"auth.session_max",
+		"auth.session_max", insecureKey,
 	}
 	for _, k := range topicDefaultKeys() {
 		all = append(all, k.name)

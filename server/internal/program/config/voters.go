@@ -63,14 +63,8 @@ func (l *loader) applyVoters(c *Config) {
 	if c.Cluster.Size == 0 {
 		c.Cluster.Size = len(all)
 	}
-	if !IsRemote(c.Listen) && slices.ContainsFunc(all, IsRemote) {
+	if !isRemote(c.Listen) && slices.ContainsFunc(all, isRemote) {
 		l.warnings = append(l.warnings,
 			fmt.Sprintf("listen is %s, which other machines in %s cannot reach; set listen to an address such as 0.0.0.0:8765", c.Listen, votersKey))
 	}
-}
-
-// IsRemote reports whether a valid HOST:PORT is not a loopback address.
-func IsRemote(address string) bool {
-	host, _, _ := net.SplitHostPort(address)
-	return host != "localhost" && !net.ParseIP(host).IsLoopback()
 }

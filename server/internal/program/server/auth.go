@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -68,6 +69,15 @@ func (s *Server) addFirstAdmin(ctx context.Context, a config.Auth, users *access
 	}
 }
 
+// firstUserRefusal returns why a server with this configuration must not get users, or nil.
+func firstUserRefusal(cfg config.Config) *errcode.Error {
+	risks := cfg.UnacceptedRisks(true)
+	if len(risks) == 0 {
+		return nil
+	}
+	return errcode.New(errcode.NotAllowed, "users would log in at the HTTP port, but "+risks[0].What, risks[0].Fix)
+}
+
 // isTemporary reports whether a change of users may succeed later. On a standalone server, only a timeout is temporary.
 func isTemporary(fault *errcode.Error, inCluster bool) bool {
 	return fault.Code == errcode.MetadataUnavailable && (inCluster || errors.Is(fault, context.DeadlineExceeded))
@@ -75,18 +85,25 @@ func isTemporary(fault *errcode.Error, inCluster bool) bool {
 
 // accessWarnings returns what an operator should know about the logins at this server.
 func (s *Server) accessWarnings(users *access.Set) []metadata.Warning {
-	return append(s.loginWarnings(users), s.webSocketWarnings()...)
+	return slices.Concat(s.riskWarnings(users), s.loginWarnings(users), s.webSocketWarnings())
+}
+
+// riskWarnings returns the risks of the listeners. An open metadata store is a problem of its own kind.
+func (s *Server) riskWarnings(users *access.Set) (all []metadata.Warning) {
+	cfg := s.opt.Config
+	cfg.Auth.AnonymousUser = "" // loginWarnings has its newest value
+	for _, r := range cfg.Risks(!users.IsEmpty()) {
+		if r.Name != config.RiskOpenMetadata {
+			all = append(all, metadata.Warning{What: r.What, Fix: r.Fix})
+		}
+	}
+	return all
 }
 
 func (s *Server) loginWarnings(users *access.Set) (all []metadata.Warning) {
-	at, _ := s.opt.Listeners.Clients.Addr().(*net.TCPAddr)
 	switch anonymous := s.service.Gate().Anonymous(); {
-	case users.IsEmpty() && !at.IP.IsLoopback():
-		return []metadata.Warning{{What: fmt.Sprintf("there are no users, so everybody who reaches %s may read and delete everything", at),
-			Fix: "add an administrator with trunkline user add NAME --admin; see docs/guides/security.md"}}
-	case users.IsEmpty() && s.http != nil && s.opt.Config.Auth.OpenHTTP != "false":
-		return []metadata.Warning{{What: fmt.Sprintf("there are no users and auth.open_http is on, "+
-			"so everybody that reaches %s may read and delete everything", s.opt.Listeners.HTTPAddress()),
+	case users.IsEmpty() && s.opt.Config.Auth.OpenHTTP == "true":
+		return []metadata.Warning{{What: "there are no users and auth.open_http is on, so web pages can read and delete everything through DNS rebinding",
 			Fix: "add an administrator with trunkline user add NAME --admin, or remove the setting; see docs/reference/http-api.md"}}
 	case users.IsEmpty():
 		return nil
@@ -107,14 +124,6 @@ func (s *Server) loginWarnings(users *access.Set) (all []metadata.Warning) {
 				Fix: "give it a password with trunkline user passwd, or remove it; trunkline user ls shows the credentials of all users"})
 			break
 		}
-	}
-	if t := s.certs.tls; t != nil && !t.IsRequired() {
-		all = append(all, metadata.Warning{
-			What: "tls.allow_plain is on, so clients may send passwords and tokens without TLS",
-			Fix:  "remove it when all clients use TLS",
-		})
-	} else if t == nil && !at.IP.IsLoopback() {
-		all = append(all, metadata.Warning{What: fmt.Sprintf("clients at %s send passwords and tokens without TLS", at), Fix: "see docs/guides/tls.md"})
 	}
 	if t := s.certs.tls; t == nil || t.ForClients().ClientCAs == nil {
 		for _, u := range users.Users() {

@@ -81,7 +81,7 @@ func (l *layers) tune(cfg config.Config, log *slog.Logger) {
 	limits := cfg.Limits
 	l.service.Tune(service.Tuning{
 		AutoCreate: cfg.Topics.AutoCreate, AutoCreateOwn: cfg.Topics.AutoCreateOwn, Anonymous: cfg.Auth.AnonymousUser,
-		TransactionTimeoutMax: cfg.Limits.Transaction, SessionMax: cfg.Auth.SessionMax,
+		TransactionTimeoutMax: cfg.Limits.Transaction, SessionMax: cfg.Auth.SessionMax, FirstUserRefusal: firstUserRefusal(cfg),
 	})
 	total := limits.Budget()
 	l.budget.SetMax(int64(total))

@@ -27,7 +27,7 @@ const (
 // the broker until ctx ends. So a request for its health waits neither for another process nor for a group.
 func (s *Server) reportProblems(ctx context.Context) {
 	b := s.broker
-	store := exposureOf(s.opt.Config)
+	openStore, isRemote := s.opt.Config.OpenStore()
 	recent := rises{}
 	for {
 		select {
@@ -54,7 +54,8 @@ func (s *Server) reportProblems(ctx context.Context) {
 		found := broker.Reported{StalledBridges: stalled, GivenUp: givenUp, Metadata: metadataWarnings(ctx, b), Access: s.accessWarnings(b.Users().Current())}
 		found.Metadata = append(found.Metadata, flagWarnings(s.opt.Config)...)
 		found.Expiring, found.Expired = s.certs.problems(time.Now())
-		found.OpenStore, found.OpenStoreIsNote = store.Warning, store.isNote(s.service.Gate().HasUsers())
+		found.OpenStore = metadata.Warning{What: openStore.What, Fix: openStore.Fix}
+		found.OpenStoreIsNote = openStore.What != "" && (!isRemote || !s.service.Gate().HasUsers()) // without users, the broker is as open as its store
 		found.Memory = broker.Memory{Used: processBytes(), Limit: s.opt.Config.Limits.Memory}
 		found.ServedMonitoring = s.monitor.IsServedByClient()
 		s.service.Sources().Report(&found)
@@ -98,30 +99,6 @@ func metadataWarnings(ctx context.Context, b *broker.Broker) []metadata.Warning 
 	d, _ := s.Describe(ctx) // the same
 	return d.Warnings.All()
 }
-
-// exposure describes a metadata store that the broker uses without credentials, so that others can too. The zero value
-// stands for a store with credentials, and for that of a third party.
-type exposure struct {
-	metadata.Warning
-	loopback bool
-}
-
-func exposureOf(cfg config.Config) exposure {
-	const effect = " can be changed by everybody who reaches it, including users, permissions and leaders"
-	at := func(servers []string, what, fix string) exposure {
-		return exposure{metadata.Warning{What: what + effect, Fix: fix + "; see docs/reference/security.md"}, !slices.ContainsFunc(servers, config.IsRemote)}
-	}
-	switch z, e := cfg.Zookeeper, cfg.Etcd; {
-	case len(z.Servers) > 0 && z.Digest == "":
-		return at(z.Servers, "the metadata in ZooKeeper", "set zookeeper.digest on all brokers")
-	case len(e.Servers) > 0 && e.User == "" && e.CertFile == "":
-		return at(e.Servers, "the metadata in etcd", "turn etcd's authentication on, and set etcd.user or etcd.cert_file")
-	}
-	return exposure{}
-}
-
-// isNote reports whether there is an exposure that needs no action yet. Without users, the broker is as open as its store.
-func (e exposure) isNote(hasUsers bool) bool { return e.What != "" && (e.loopback || !hasUsers) }
 
 // rises remembers when counters have last risen.
 type rises map[string]rise

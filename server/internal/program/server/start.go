@@ -40,6 +40,9 @@ func (s *Server) start(ctx context.Context) (err error) {
 	if ctx.Err() != nil { // the remaining steps would accept clients
 		return context.Cause(ctx)
 	}
+	if err := s.cfg.CheckRisks(!s.broker.Users().Current().IsEmpty()); err != nil {
+		return err
+	}
 	identity := s.newIdentity()
 	if err := s.startLayers(identity, begin); err != nil {
 		return err

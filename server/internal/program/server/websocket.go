@@ -4,7 +4,6 @@ package server
 
 import (
 	"cmp"
-	"fmt"
 	"net"
 	"slices"
 
@@ -45,16 +44,6 @@ func (s *Server) webSocketWarnings() (all []metadata.Warning) {
 	if slices.Contains(s.opt.Config.WebSocket.Origins, "*") && (!users.NeedsLogin() || acceptsCertificates) {
 		all = append(all, metadata.Warning{What: "websocket.origins admits every web page, and a browser can get in without a password or token",
 			Fix: "list the origins of your pages"})
-	}
-	at, _ := s.opt.Listeners.WebSocket.Addr().(*net.TCPAddr)
-	switch {
-	case !users.HasUsers() && s.gate.Audience != web.ThisMachine:
-		all = append(all,
-			metadata.Warning{What: fmt.Sprintf("there are no users and auth.open_http is on, so every WebSocket at %s may read and delete everything", at),
-				Fix: "add an administrator with trunkline user add NAME --admin, or remove the setting"})
-	case users.HasUsers() && s.certs.tls == nil && !at.IP.IsLoopback():
-		all = append(all,
-			metadata.Warning{What: fmt.Sprintf("WebSocket clients at %s send passwords and tokens without TLS", at), Fix: "see docs/guides/tls.md"})
 	}
 	return all
 }

@@ -42,7 +42,13 @@ func startVoters(t *testing.T) {
 
 func TestDocker(t *testing.T) {
 	startDocker(t, true)
-	openGuide(t, "containers.md").play("")
+	expect(t, "docker run --rm trunkline 2>&1 || echo $?", "…the server has no users…the server has no TLS…2")
+	guide := openGuide(t, "containers.md")
+	trial := guide.quote("docker run --rm -p 127.0.0.1:8765:8765 trunkline --insecure anonymous,plaintext")
+	sh(t, strings.Replace(trial, "--rm", "-d --name trial", 1))
+	awaitSuccess(t, "bin/trunkline pub trial hello")
+	sh(t, "docker rm -f -v trial")
+	guide.play("")
 	expect(t, "curl -s -o /dev/null -w '%{http_code}' 127.0.0.1:8766/", "200")
 	expect(t, "curl -s -o /dev/null -w '%{http_code}' -H 'Host: page.example:8766' 127.0.0.1:8766/", "403")
 	checkDownAndUp(t, oneServer, composeServer)

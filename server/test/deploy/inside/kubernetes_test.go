@@ -176,12 +176,12 @@ func (r *release) enableTLS() {
 	cert := r.ca.Issue(r.t, testcert.Options{Hosts: []string{"*.trunkline-brokers.mq.svc.cluster.local", "trunkline.mq.svc"}})
 	sh(r.t, fmt.Sprintf("kubectl -n mq create secret generic certificate --from-file ca.crt=%s --from-file tls.crt=%s --from-file tls.key=%s",
 		r.ca.File, cert.CertFile, cert.KeyFile))
-	sh(r.t, `echo 'tls: {secretName: certificate}' >>values.yaml; sed -i 's/^config:$/&\n  tls: {allow_plain: true}/' values.yaml`)
+	sh(r.t, `echo 'tls: {secretName: certificate}' >>values.yaml; sed -i 's/^config:$/&\n  tls: {allow_plain: true}\n  insecure: [plaintext]/' values.yaml`)
 	r.underLoad("plain", r.update)
 
 	plain := r.cluster
 	r.cluster.tls = &tls.Config{RootCAs: r.ca.Pool}
-	sh(r.t, "sed -i /allow_plain/d values.yaml")
+	sh(r.t, "sed -i -e /allow_plain/d -e /insecure/d values.yaml")
 	r.underLoad("tls", r.update)
 	expect(r.t, "TRUNKLINE_USER=admin TRUNKLINE_PASSWORD='"+plain.password+"' bin/trunkline -s "+plain.url+" topic ls 2>&1 || true", "…certificate…")
 }

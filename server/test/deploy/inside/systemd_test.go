@@ -28,8 +28,7 @@ func TestSystemd(t *testing.T) {
 		trunkline schedule enable JOBS 'jobs.>'; trunkline pub jobs.mail later --at 2100-01-01T00:00Z
 		echo '# changed here' >>`+configFile)
 
-	sh(t, install+" -y -o Dpkg::Options::=--force-confold")
-	awaitSuccess(t, isReady)
+	upgradeExposedServer(t, install+" -y -o Dpkg::Options::=--force-confold")
 	current := sh(t, "trunkline-server --version")
 	if current == previous {
 		t.Fatalf("the upgrade has kept %s", previous)
@@ -47,6 +46,21 @@ func TestSystemd(t *testing.T) {
 	awaitSuccess(t, "[ $(systemctl show --value -p NRestarts trunkline) = 1 ] && "+isReady)
 	checkData(t)
 	checkRemoval(t, install+" -y")
+}
+
+// upgradeExposedServer upgrades a server whose configuration the new version refuses, and again after the correction.
+func upgradeExposedServer(t *testing.T, install string) {
+	const dropIn = "/etc/systemd/system/trunkline.service.d/listen.conf"
+	writeFile(t, dropIn, "[Service]\nEnvironment=TRUNKLINE_LISTEN=0.0.0.0:8765\n")
+	sh(t, "systemctl daemon-reload; systemctl restart trunkline")
+	awaitSuccess(t, isReady)
+	pid := sh(t, mainPID)
+	expect(t, install+" 2>&1", "…the service was not restarted…")
+	expect(t, mainPID, pid)
+	sh(t, isReady)
+
+	sh(t, "rm "+dropIn+"; "+install+" --reinstall")
+	awaitSuccess(t, isReady)
 }
 
 func checkData(t *testing.T) {

@@ -173,7 +173,7 @@ func (s *apiServer) testStoreChanges(t *testing.T) {
 		{"voters=0", "set voters to 3"},
 		{"voters=1,replicas=1", "lose their majority"},
 		{"voters=5,replicas=5", ""},
-		{"etcd.servers={a:1},extraArgs={--recover-metadata}", ""},
+		{"etcd.servers={a:1},config.insecure={open-metadata},extraArgs={--recover-metadata}", ""},
 		{"voters=3", "set voters to 0"},
 	} {
 		out, err := s.install("stores", "--create-namespace", "--set", step.values).CombinedOutput()

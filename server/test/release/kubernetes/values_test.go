@@ -13,7 +13,9 @@ import (
 var variants = map[string][]string{
 	"defaults": nil,
 	"voters":   {"--set", "voters=3,replicas=4"},
-	"small":    {"--set", "replicas=1,ensemble.replicas=1,admin.enabled=false,kafka.enabled=false"},
+	"small":    {"--set", "replicas=1,ensemble.replicas=1,admin.enabled=false,kafka.enabled=false,config.insecure={anonymous}"},
+	"open":     {"--set", "zookeeper.servers={zk:2181},config.insecure={open-metadata}"},
+	"public":   {"--set", "external.enabled=true,external.domain=example.com,tls.secretName=certificate"},
 	"zookeeper": {
 		"--set", "zookeeper.servers={zk:2181},zookeeper.digestSecret=login,zookeeper.tlsSecret=certificate",
 		"--set", "existingSecret=login,spread=required,persistence.storageClass=fast,nodeSelector.disk=ssd",
@@ -27,7 +29,8 @@ var variants = map[string][]string{
 		"--set", "tier.credentialsSecret=login,tier.tlsSecret=certificate,config.topics.defaults.tier=true",
 	},
 	"sso": {
-		"--set", "sso.kubernetes.enabled=true,sso.secretName=login,admin.enabled=false,config.auth.console_url=https://mq.example.com",
+		"--set", "sso.kubernetes.enabled=true,sso.secretName=login,admin.enabled=false,config.insecure=anonymous",
+		"--set", "config.auth.console_url=https://mq.example.com",
 		"--set-json", `config.auth.oidc=[{"name":"corp","issuer":"https://127.0.0.1","audience":"mq","client_secret_file":"/etc/trunkline/sso/password"}]`,
 	},
 	"everything": {"--values", "testdata/everything.yaml",
@@ -103,6 +106,43 @@ func TestChartRefusesWrongValues(t *testing.T) {
 	}
 }
 
+func TestChartRefusesValuesThatExposeTheBrokersOrASecret(t *testing.T) {
+	const (
+		external = "external.enabled=true,external.domain=example.com,"
+		secured  = external + "tls.secretName=certificate,config.insecure={anonymous,plaintext},"
+		public   = "load balancers are often public"
+		secret   = "config is not secret"
+	)
+	rows := map[string]string{
+		external + "replicas=3":                        public,
+		external + "external.sourceRanges={0.0.0.0/0}": public,
+		secured + "admin.enabled=false":                public,
+		secured + "config.tls.allow_plain=true":        public,
+		secured + "config.auth.anonymous_user=old":     public,
+
+		"admin.enabled=false":                          "listing anonymous",
+		"tls.secretName=a,config.tls.allow_plain=true": "listing plaintext",
+		"zookeeper.servers={a:1}":                      "listing open-metadata",
+		"etcd.servers={a:1}":                           "listing open-metadata",
+
+		"config.bridges[0].nats=nats://token@a": secret,
+		"config.mirrors[0].trunkline=u:p@a":     secret,
+		"config.schemas.url=https://u:p@a":      secret,
+	}
+	for option := range strings.FieldsSeq(`auth.admin_password auth\.admin_password zookeeper.digest zookeeper.key etcd.password etcd.key tls.key
+		cluster.secret cluster.old_secret tier.access_key schemas.token schemas.key auth.oidc[0].cli_client_secret plugins.auth.p.config.password
+		bridges[0].password bridges[0].token bridges[0].nkey_text bridges[0].creds_text bridges[0].tls.key_text mirrors[0].password`) {
+		rows["config."+option+"=a"] = secret
+	}
+	for values, want := range rows {
+		out, err := helmTemplate(t, "--set", values).CombinedOutput()
+		if err == nil || !strings.Contains(string(out), want) {
+			t.Errorf("%s: %v, %.300s", values, err, out)
+		}
+	}
+	render(t, "--set", "config.bridges[0].password_file=/a,config.bridges[0].tls.key=/a,config.bridges[0].import[0].key=a,config.cluster.secret=")
+}
+
 func TestZoneAsRackNeedsKubernetesThatLabelsPods(t *testing.T) {
 	for version, works := range map[string]bool{"1.34.9": false, "1.35.0": true, "1.35.0-gke.1": true} {
 		out, err := helmTemplate(t, "--set", "zoneAsRack=true", "--kube-version", version).CombinedOutput()
@@ -137,7 +177,7 @@ func TestChartRejectsInvalidServiceName(t *testing.T) {
 
 func TestServicesNameTheirProtocols(t *testing.T) {
 	for secret, web := range map[string]string{"": "http", "certificate": "https"} {
-		for name, o := range render(t, "--set", "external.enabled=true,external.domain=example.com,tls.secretName="+secret) {
+		for name, o := range render(t, "--set", "external.enabled=true,external.domain=example.com,external.sourceRanges={10.0.0.0/8},tls.secretName="+secret) {
 			for _, port := range o.Spec.Ports {
 				want := "tcp"
 				if port.Name == "http" {

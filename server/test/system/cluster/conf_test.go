@@ -11,7 +11,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
-	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 const confDir = "../../../../conf/cluster"
@@ -28,8 +27,8 @@ func TestShippedConfigurationRunsThreeBrokers(t *testing.T) {
 		t.Fatal(err)
 	}
 	blocks := shell.FindAllStringSubmatch(page, -1)
-	if len(blocks) != 2 {
-		t.Fatalf("the page has %d blocks of commands, not one before the start and one after it", len(blocks))
+	if len(blocks) != 3 {
+		t.Fatalf("the page has %d blocks of commands, not two before the start and one after it", len(blocks))
 	}
 	etc := t.TempDir()
 	console := harness.NewConsole(t, "127.0.0.1:1")
@@ -39,6 +38,7 @@ func TestShippedConfigurationRunsThreeBrokers(t *testing.T) {
 		console.Play(t, steps, strings.NewReplacer("/etc/trunkline", etc, "chown trunkline", "chown $(id -u)"))
 	}
 	play(blocks[0][1])
+	play(blocks[1][1])
 	var urls []string
 	for range 3 {
 		urls = append(urls, "127.0.0.1:"+freePorts(t))
@@ -75,11 +75,16 @@ func TestShippedConfigurationRunsThreeBrokers(t *testing.T) {
 	if t.Failed() {
 		return
 	}
-	scenario.AwaitConnected(t, brokers...)
+	for _, b := range brokers {
+		harness.Eventually(t, "the broker has reached the others", func() bool { return strings.Count(b.Stderr(), "connected to broker") >= 2 })
+	}
 	console.Set("TRUNKLINE_URL", strings.Join(urls, ","))
+	for _, exported := range regexp.MustCompile(`(TRUNKLINE_\w+)=(\S+)`).FindAllStringSubmatch(blocks[2][1], -1) { // each step has its own shell
+		console.Set(exported[1], strings.ReplaceAll(exported[2], "/etc/trunkline", etc))
+	}
 	harness.Eventually(t, "there are a controller and three voters", func() bool {
 		out, _ := console.Run(t, "trunkline cluster info")
 		return strings.Contains(out, "controller: broker ") && strings.Contains(out, "voters: 1, 2, 3\n")
 	})
-	play(blocks[1][1])
+	play(blocks[2][1])
 }

@@ -213,8 +213,8 @@ func TestFirstUserCannotBeAddedRemotely(t *testing.T) {
 	if at < 0 {
 		t.Skip("the machine has only loopback addresses")
 	}
-	s := harness.StartIn(t, alone, "--listen", addresses[at].(*net.IPNet).IP.String()+":0")
-	wantPart(t, s.Stderr(), "there are no users, so everybody who reaches")
+	s := harness.StartIn(t, alone, "--listen", addresses[at].(*net.IPNet).IP.String()+":0", "--insecure", "anonymous,plaintext")
+	wantPart(t, s.Stderr(), "the server has no users, so everybody who reaches")
 	scenario.RequestLines(t, s.Dial(), "USER ADD thief admin=true password=x", "-ERR NOT_ALLOWED 'the first user is added on a broker…")
 }
 
