@@ -57,8 +57,8 @@ type GroupMove = answer.Move
 
 // CreateGroup creates a consumer group. settings maps names to values, as the protocol writes them. Missing settings
 // have their defaults. CreateGroup returns ErrExists if the name is in use. If the request was repeated after a lost
-// connection, an existing group counts as created. A consumer that joins a group also creates it, so CreateGroup is
-// only needed for settings other than the defaults.
+// connection, an existing group counts as created. A GroupConsumer creates its group with the default settings. A
+// QueueConsumer needs CreateGroup, with "share": "records" and a choice of "ack".
 func (c *Client) CreateGroup(ctx context.Context, name string, settings map[string]string) error {
 	repeated, err := c.changeGroup(ctx, "CREATE", name, settings)
 	if err != nil && !(repeated && fault.HasCode(err, errcode.GroupExists)) {

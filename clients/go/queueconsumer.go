@@ -48,9 +48,8 @@ type QueueConsumer struct {
 	wg     sync.WaitGroup
 	err    error // result of Close; set before wg is done
 
-	// Used by NewQueueConsumer, and afterwards by run.
-	dialer  link.Dialer
-	existed bool // the group existed before the consumer joined it
+	isLive bool        // the subject can never be a topic, so the queue needs no group
+	dialer link.Dialer // used by NewQueueConsumer, and afterwards by run
 
 	wake chan struct{} // one slot; signals a change to the goroutine that reads records
 	room chan struct{} // one slot; signals the link's reader that unacked has become smaller
@@ -81,8 +80,8 @@ type queueBuffer struct {
 const unackedBytesMax = 64 << 10
 
 // NewQueueConsumer joins a queue group, whose name consists of a topic or pattern, a colon and a word, such as
-// "orders:workers". If the group does not exist, the server creates it with ack=none, and it begins with new records. To
-// acknowledge records, create the group first:
+// "orders:workers". It returns ErrNotFound if the group does not exist, because only the application can choose
+// whether it acknowledges records. So create the group first, which then begins with the oldest record:
 //
 //	client.CreateGroup(ctx, "orders:workers", map[string]string{"share": "records", "ack": "explicit"})
 //
@@ -101,7 +100,7 @@ func (c *Client) NewQueueConsumer(ctx context.Context, name string) (*QueueConsu
 	}
 	q := &QueueConsumer{
 		client: c, group: name, source: topic + " " + queue, dialer: link.NewDialer(&c.opt.Options, "group", true), stop: make(chan struct{}),
-		wake: make(chan struct{}, 1), room: make(chan struct{}, 1),
+		wake: make(chan struct{}, 1), room: make(chan struct{}, 1), isLive: !address.HasWildcard(topic) && address.IsLive([]byte(topic), nil),
 	}
 	q.acks.init(q.report)
 	joining, cancel := link.Until(ctx, q.stop)
@@ -169,14 +168,18 @@ func (c *QueueConsumer) tryJoin(ctx context.Context) (*queueLink, error) {
 	return l, nil
 }
 
-// subscribe joins the group on a link. It returns an error if the group was deleted after an earlier call, because SUB would
-// create it with other settings.
+// subscribe joins the group on a link. It returns an error if the group does not exist, because SUB would create a group
+// that skips the waiting records, and that loses records when a member fails.
 func (c *QueueConsumer) subscribe(ctx context.Context, l *link.Link) error {
 	settings, err := c.settings(ctx, l)
-	if err != nil && (c.existed || !fault.HasCode(err, errcode.UnknownGroup)) {
+	isMissing := fault.HasCode(err, errcode.UnknownGroup)
+	switch {
+	case isMissing && !c.isLive:
+		return &ServerError{Code: errcode.UnknownGroup, Text: fmt.Sprintf(
+			"group %s does not exist; create it with share=records, and with ack=explicit or ack=none", c.group)}
+	case err != nil && !isMissing:
 		return err
 	}
-	c.existed = err == nil
 	c.mu.Lock()
 	c.ackWait = shortestWait(settings)
 	c.isOrdered = settings["share"] == "partitions"

@@ -15,7 +15,7 @@ import (
 func createQueue(t *testing.T, c *Client, records int, settings map[string]string) {
 	t.Helper()
 	fill(t, c, "t", 1, span{0, records})
-	all := map[string]string{"share": "records", "start": "earliest"}
+	all := map[string]string{"share": "records", "ack": "none", "start": "earliest"}
 	for key, value := range settings {
 		all[key] = value
 	}
@@ -292,6 +292,19 @@ func TestQueueConsumerDeliversLiveMessages(t *testing.T) {
 	r := pollQueue(t, q, 1)[0]
 	if err := errors.Join(r.Ack(), r.AckSync(longContext(t)), q.Close()); err != nil || r.Offset != -1 || string(r.Value) != "hello" {
 		t.Errorf("%+v, %v", r, err)
+	}
+}
+
+func TestNewQueueConsumerRefusesAMissingGroup(t *testing.T) {
+	_, c := fake(t, nil)
+	fill(t, c, "t", 1, span{0, 3})
+	for _, name := range []string{"t:workers", "later:workers", "*:workers"} {
+		if _, err := c.NewQueueConsumer(longContext(t), name); !errors.Is(err, ErrNotFound) {
+			t.Errorf("%s: got %v, want ErrNotFound", name, err)
+		}
+	}
+	if groups, err := c.Groups(longContext(t)); err != nil || len(groups) > 0 {
+		t.Errorf("the groups are %v, %v", groups, err)
 	}
 }
 

@@ -2,6 +2,7 @@ package request
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -127,15 +128,23 @@ func ParseAlterGroup(name string, settings []string) (AlterGroup, *errcode.Error
 	return r, nil
 }
 
-// ParseCreateGroup parses the settings of a new group. Each is written as key=value.
+// ParseCreateGroup parses the settings of a new group. Each is written as key=value. A queue has no default for ack,
+// because none loses records, and explicit needs workers that acknowledge them.
 func ParseCreateGroup(name string, settings []string) (CreateGroup, *errcode.Error) {
 	changes, err := ParseAlterGroup(name, settings)
 	if err != nil {
 		return CreateGroup{}, err
 	}
 	r := CreateGroup{Name: GroupName(name, true), Set: group.DefaultSettings(), written: changes.Settings}
-	err = r.written.Apply(r.Set.Set)
-	return r, err
+	if err := r.written.Apply(r.Set.Set); err != nil {
+		return r, err
+	}
+	hasChosenAck := slices.ContainsFunc(r.written, func(s Setting) bool { return s.Key == "ack" })
+	if r.Set.Share == group.ShareRecords && !hasChosenAck {
+		return r, errcode.New(errcode.BadSetting, "share=records needs the setting ack",
+			"add ack=explicit to redeliver the records of a worker that fails, or ack=none to accept their loss")
+	}
+	return r, nil
 }
 
 // AddAddresses parses addresses with positions, and adds them to To. hint says how to write one.

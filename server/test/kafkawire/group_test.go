@@ -301,7 +301,7 @@ func TestPositionsFollowKafkasRules(t *testing.T) {
 	commit(mixed, kerr.UnknownTopicOrPartition)
 	commit(commitRequest("g", 4, strings.Repeat("x", 4097)), kerr.OffsetMetadataTooLarge)
 	commit(commitRequest("", 4, ""), kerr.InvalidGroupID)
-	do(t, s, "GROUP CREATE orders:workers share=records")
+	do(t, s, "GROUP CREATE orders:workers share=records ack=none")
 	commit(commitRequest("orders:workers", 4, ""), kerr.InconsistentGroupProtocol)
 	expectPosition(t, s.Kafka, "orders:workers", "0 -1 ")
 	expectCode(t, "an empty transactional id", ask(t, s.Kafka, &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorType: 1}), kerr.InvalidRequest)
@@ -359,7 +359,7 @@ func TestSubOfAGroupExitsBeforeTrailingMarkers(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	do(t, s, "TOPIC CREATE orders")
-	do(t, s, "GROUP CREATE orders:workers share=records")
+	do(t, s, "GROUP CREATE orders:workers share=records ack=none")
 	c := newClient(t, s.Kafka, kgo.TransactionalID("writer"))
 	for _, commit := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
 		must(t, c.BeginTransaction())

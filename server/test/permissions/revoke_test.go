@@ -92,7 +92,7 @@ func revokeFetch(w *world) {
 }
 
 func revokeMemberships(w *world) {
-	w.do("TOPIC CREATE joined", "GROUP CREATE joined", "GROUP CREATE joined:q share=records")
+	w.do("TOPIC CREATE joined", "GROUP CREATE joined", "GROUP CREATE joined:q share=records ack=none")
 	for group, command := range map[string]string{"joined": "JOIN joined joined member=m session=5m", "joined:q": "SUB joined q 1"} {
 		w.avoid(group)
 		for i, rule := range []string{"consume topic:joined", "consume group:" + group} {

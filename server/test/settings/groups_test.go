@@ -27,7 +27,7 @@ func readQueue(s *server, name string) state { return readGroup(s, stream+":"+na
 func groupTrials() map[string]trial {
 	queue := object{"share": "records", "ack": "explicit"}
 	return map[string]trial{
-		"share": try("partitions", "records", ""),
+		"share": try("partitions", "records", "").with(object{"ack": "none"}),
 		"start": try("earliest", "latest", ""),
 		// With a short time, the group would be deleted during the test.
 		"inactive_threshold": try(-1, 0, "-1s", "1d", "24h0.0000005s", "106751d", "2562047h47m16.854775807s", "106752d", ""),

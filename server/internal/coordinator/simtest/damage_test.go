@@ -16,7 +16,7 @@ func TestQueueGroupContinuesAfterADamagedRecord(t *testing.T) {
 			scenario.Ask(t, b, "SEND t "+value, "+OK")
 		}
 		scenario.FlipByte(t, b, scenario.SegmentsOf(b, "t")[0], 500)
-		scenario.Ask(t, b, "GROUP CREATE t:workers share=records start=earliest", "+OK")
+		scenario.Ask(t, b, "GROUP CREATE t:workers share=records ack=none start=earliest", "+OK")
 		member := b.Line()
 		scenario.ExpectOK(t, member, "SUB t workers 1")
 		scenario.ExpectLines(t, member, "MSG t/0@0 1 5", "first", "MSG t/0@2 1 5", "third")

@@ -202,7 +202,7 @@ func TestRelayedRecordsFollowTheAnswerToSub(t *testing.T) {
 		brokers := sim.Start(t, scenario.Options(2)).Brokers
 		scenario.Ask(t, brokers[0], "SEND orders waiting", "+OK")
 		for i := range 50 {
-			scenario.Ask(t, brokers[0], fmt.Sprintf("GROUP CREATE orders:q%d share=records", i), "+OK") // its broker runs the groups
+			scenario.Ask(t, brokers[0], fmt.Sprintf("GROUP CREATE orders:q%d share=records ack=none", i), "+OK") // its broker runs the groups
 			scenario.Ask(t, brokers[1], fmt.Sprintf("SUB orders q%d 1", i), "+OK")
 		}
 	})

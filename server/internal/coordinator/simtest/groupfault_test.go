@@ -209,7 +209,7 @@ func TestOffsetsThatWereNeverUsedAreNotSkippedRecords(t *testing.T) {
 		for range 5 {
 			scenario.Request(t, l, "SEND t x", "+OK …")
 		}
-		for _, create := range []string{"GROUP CREATE g", "GROUP CREATE t:q share=records", "GROUP CREATE last"} {
+		for _, create := range []string{"GROUP CREATE g", "GROUP CREATE t:q share=records ack=none", "GROUP CREATE last"} {
 			scenario.Request(t, l, create, "+OK …")
 			scenario.Request(t, l, "GROUP SEEK "+strings.Fields(create)[2]+" t@3", "DATA …")
 			l.Read()

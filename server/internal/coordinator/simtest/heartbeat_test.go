@@ -287,7 +287,7 @@ func TestKafkaMembersAreRefusedWithTheReason(t *testing.T) {
 			Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range"}},
 		}
 		g.expect(join, nil)
-		g.command("GROUP CREATE orders:workers share=records")
+		g.command("GROUP CREATE orders:workers share=records ack=none")
 		for reason, row := range map[string]struct {
 			change func(*kafkaconn.Member)
 			want   *kerr.Error

@@ -257,7 +257,7 @@ func TestGroupPermissionsFollowTheirUser(t *testing.T) {
 		s := sim.StartServer(t)
 		l := scenario.CreateJobs(t, s, "")
 		expectAnswer(t, l, "TOPIC CREATE dead retention.time=1h", "+OK")
-		expectAnswer(t, l, "GROUP CREATE secret:q share=records", "+OK")
+		expectAnswer(t, l, "GROUP CREATE secret:q share=records ack=none", "+OK")
 		expectAnswer(t, l, "GROUP CREATE billing:prod", "+OK")
 		expectAnswer(t, l, "USER ADD root admin=true password=x", "root")
 		root := s.Line()

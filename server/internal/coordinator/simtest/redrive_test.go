@@ -36,7 +36,7 @@ func TestRedriveReachesMembers(t *testing.T) {
 		scenario.AwaitJobsInfo(t, s, `"given_up":8`, `"lag":0`)
 		scenario.Request(t, l, "GROUP REDRIVE jobs:workers dry_run=true", "DATA …") // each of the two records has two dead letters
 		scenario.Expect(t, l, `{"group":"jobs:workers","dry_run":true,"records":2,"deleted":0,"preview":"4-…","oldest":[{"topic":"dead.jobs",…}]}`)
-		scenario.Request(t, l, "GROUP CREATE jobs:other share=records", "+OK jobs:other")
+		scenario.Request(t, l, "GROUP CREATE jobs:other share=records ack=none", "+OK jobs:other")
 		scenario.Request(t, l, "GROUP REDRIVE jobs:other", "-ERR BAD_SETTING 'group jobs:other stores no dead letters; …'")
 		scenario.Request(t, l, "GROUP ALTER jobs:workers dead_letter=", "+OK jobs:workers")
 		scenario.Request(t, l, "GROUP REDRIVE jobs:workers",

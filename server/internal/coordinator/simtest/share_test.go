@@ -356,10 +356,11 @@ func TestConflictingGroupSettingsAreRefused(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		l := sim.StartServer(t).Line()
 		for _, row := range [][2]string{
-			{"CREATE workers share=records", "…cannot have share=records: …"},
+			{"CREATE workers share=records ack=none", "…cannot have share=records: …"},
 			{"CREATE workers ack=explicit", "…cannot have ack=explicit: …"},
 			{"CREATE a:b ack=explicit ack_wait=1s", "ack_wait needs share=records; …"},
-			{"CREATE a:b share=records ack_wait=1s", "ack_wait needs ack=explicit; …"},
+			{"CREATE a:b share=records", "share=records needs the setting ack; …"},
+			{"CREATE a:b share=records ack=none ack_wait=1s", "ack_wait needs ack=explicit; …"},
 			{"CREATE a:b share=records ack=explicit ack_wait=0", "…ack_wait…"},
 			{"CREATE a:b share=records ack=explicit backoff=1s,x", "…backoff…"},
 			{"CREATE a:b share=records ack=explicit max_deliver=0", "…max_deliver…"},
@@ -367,7 +368,7 @@ func TestConflictingGroupSettingsAreRefused(t *testing.T) {
 		} {
 			scenario.Request(t, l, "GROUP "+row[0], "-ERR BAD_SETTING '"+row[1]+"'")
 		}
-		scenario.Request(t, l, "GROUP CREATE a:b share=records", "+OK a:b")
+		scenario.Request(t, l, "GROUP CREATE a:b share=records ack=none", "+OK a:b")
 		scenario.Request(t, l, "GROUP ALTER a:b share=partitions", "-ERR BAD_SETTING 'share cannot be altered; …'")
 		scenario.Request(t, l, "GROUP ALTER a:b ack=explicit order=key backoff=1s,10s max_deliver=5", "+OK a:b")
 		scenario.Request(t, l, "JOIN a:b a", "-ERR BAD_SETTING 'group a:b has share=records; …'")

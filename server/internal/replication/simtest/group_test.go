@@ -22,7 +22,7 @@ func ask(conn *testcluster.Conn, request string) string {
 func createQueueGroup(c *trouble.Cluster, pattern string) *testcluster.Broker {
 	c.T.Helper()
 	c.Await("+OK", func() testcluster.Answer {
-		return c.Leader.Ask("GROUP CREATE " + pattern + ":workers share=records start=latest")
+		return c.Leader.Ask("GROUP CREATE " + pattern + ":workers share=records ack=none start=latest")
 	})
 	c.WaitReplicated()
 	var info struct{ Broker int }

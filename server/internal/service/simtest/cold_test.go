@@ -329,7 +329,7 @@ func checkStalledReaders(t *testing.T, c coldCluster, cause string, mend func())
 	other := c.Others(c.leader())[0]
 	var lines []*harness.Line
 	for _, b := range c.Brokers {
-		scenario.Ask(t, b, fmt.Sprintf("GROUP CREATE t:q%d share=records start=earliest", b.ID), "+OK")
+		scenario.Ask(t, b, fmt.Sprintf("GROUP CREATE t:q%d share=records ack=none start=earliest", b.ID), "+OK")
 		for _, request := range []string{"SUB t@earliest 1", fmt.Sprintf("SUB t q%d 1", b.ID)} {
 			l := b.Line()
 			l.Send(request + "\n")

@@ -112,7 +112,7 @@ func TestColdPartitionsDoNotAddUpTheirDelays(t *testing.T) {
 			scenario.Ask(t, b, fmt.Sprintf("SEND t/%d old", id), "+OK")
 			fetch += fmt.Sprintf(" t/%d@0", id)
 		}
-		scenario.Ask(t, b, "GROUP CREATE t:workers share=records start=earliest", "+OK")
+		scenario.Ask(t, b, "GROUP CREATE t:workers share=records ack=none start=earliest", "+OK")
 		<-time.After(10 * time.Second) // they are evicted
 		c.hang()
 		scenario.Ask(t, b, fmt.Sprintf("SEND t/%d new", cold), "+OK")

@@ -13,7 +13,7 @@ func TestColdGroupReportsTheBucketAtLocalDamage(t *testing.T) {
 	for moves := range 3 { // one of the leaders is also the coordinator
 		t.Run(fmt.Sprint(moves, " moves"), func(t *testing.T) {
 			runCold(t, "partitions=1 replicas=1", func(t *testing.T, c coldCluster) {
-				scenario.Ask(t, c.leader(), "GROUP CREATE t:q share=records start=earliest", "+OK")
+				scenario.Ask(t, c.leader(), "GROUP CREATE t:q share=records ack=none start=earliest", "+OK")
 				for range moves {
 					c.move()
 				}

@@ -140,7 +140,7 @@ func TestLatestOfOfflinePartitionPrecedesItsOpenTransaction(t *testing.T) {
 		other := c.Others(leader)[0]
 		scenario.Ask(t, leader, "SEND t old", "+OK")
 		w := newStepwise(t, c, "one").send("a")
-		scenario.Ask(t, leader, "GROUP CREATE t:q share=records start=latest", "+OK")
+		scenario.Ask(t, leader, "GROUP CREATE t:q share=records ack=none start=latest", "+OK")
 		c.WaitReplicated()
 		leader.Stop()
 		scenario.AwaitAnswer(t, other, "GROUP INFO t:q", `"name"`)

@@ -43,7 +43,7 @@ func TestJavaProducesConsumesAndMovesAGroup(t *testing.T) {
 func TestJavaReportsMissingFeaturesAndEnds(t *testing.T) {
 	t.Parallel()
 	java, s := kafkad.Find(t), start(t)
-	s.play(t, `$ trunkline topic create orders > /dev/null && trunkline group create orders:workers --set share=records > /dev/null`)
+	s.play(t, `$ trunkline topic create orders > /dev/null && trunkline group create orders:workers --set share=records --set ack=none > /dev/null`)
 	for _, row := range []struct{ name, command, want string }{
 		{"a group that shares records",
 			"consumer.ConsoleConsumer --topic orders --group orders:workers --command-property group.protocol=consumer", "share=records"},

@@ -90,7 +90,7 @@ func TestJavaSharesRecordsAndAdministersShareGroups(t *testing.T) {
 	j.run(shareTool+"--delete --group mail", "Deletion of requested share groups ('mail') was successful.")
 	j.run(shareTool+"--list", "")
 
-	s.play(t, `$ trunkline group create jobs:workers --set share=records --set start=earliest > /dev/null`)
+	s.play(t, `$ trunkline group create jobs:workers --set share=records --set ack=none --set start=earliest > /dev/null`)
 	j.run("open jobs:workers jobs", "…")
 	j.run("work 1", "…InvalidRequestException: …trunkline group alter jobs:workers --set ack=explicit…")
 	j.run("close", "…")

@@ -84,7 +84,7 @@ func TestPositionFollowsTruncatedLog(t *testing.T) {
 	for range 5 {
 		scenario.Request(t, l, "SEND t 0123456789", "+OK …")
 	}
-	for _, create := range []string{"GROUP CREATE g", "GROUP CREATE t:q share=records"} {
+	for _, create := range []string{"GROUP CREATE g", "GROUP CREATE t:q share=records ack=none"} {
 		scenario.Request(t, l, create, "+OK …")
 		scenario.Request(t, l, "GROUP SEEK "+strings.Fields(create)[2]+" t@latest", "DATA …")
 		l.Read()

@@ -46,7 +46,7 @@ func TestGivenUpAndSkippedRecordsAreReported(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := scenario.CreateJobs(t, s, "dead_letter=dead")
-	scenario.Request(t, l, "GROUP CREATE jobs:late share=records", "+OK jobs:late")
+	scenario.Request(t, l, "GROUP CREATE jobs:late share=records ack=none", "+OK jobs:late")
 	scenario.Request(t, l, "GROUP CREATE caf\xe9:workers", "+OK …")
 	nc := connectNATS(t, s)
 	scenario.StartWorker(t, nc, true)

@@ -151,7 +151,7 @@ func TestCheckListsItemsThatCannotBeCopied(t *testing.T) {
 	p.writeConfig(configOf(t, "../reference/mirrors.md"))
 	p.run(check, "the settings of groups and the state of bridges are not copied")
 	p.run("trunkline topic create billing.eu")
-	p.atPrimary("trunkline group create orders:workers --set share=records; trunkline group seek orders:workers orders/0@1")
+	p.atPrimary("trunkline group create orders:workers --set share=records --set ack=none; trunkline group seek orders:workers orders/0@1")
 	p.run("! "+check, "a local topic billing.eu exists", "group orders:workers: it is a queue group")
 	p.writeConfig(configOf(t, "from-nats.md"))
 	p.run("! "+check, "EVENTS", "topic orders: it is a topic")
