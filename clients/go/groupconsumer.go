@@ -3,6 +3,7 @@ package trunkline
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fetch"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/member"
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 )
 
@@ -158,6 +160,16 @@ func (h groupHost) Revoked(ctx context.Context, all []*member.Assignment) {
 func (h groupHost) Lost(ctx context.Context, all []*member.Assignment) {
 	h.g.consumer.fetcher.Unassign(fetched(all))
 	h.call(ctx, h.g.opt.lost, all)
+}
+
+// Notified reports records that were deleted before the assignment in the same way as those that are deleted after it.
+func (h groupHost) Notified(err error) {
+	if server, ok := errors.AsType[*ServerError](err); ok {
+		if m, ok := group.ParseMissed(strings.TrimPrefix(server.Text, "JOIN "+h.g.opt.Group+": ")); ok {
+			err = &GapError{Topic: m.Topic, Partition: m.ID, From: m.From, To: m.To}
+		}
+	}
+	h.g.consumer.fetcher.Report(err)
 }
 
 func (h groupHost) Ended(err error) { h.g.consumer.fetcher.End(err) }

@@ -31,7 +31,8 @@ import (
 // that it has received.
 //
 // If the connection or the server fails, the consumer joins the group again. If the group was deleted, Records and Poll
-// return ErrNotFound.
+// return ErrNotFound. If records were deleted before the group processed them, they return a *ServerError that matches
+// ErrOffsetOutOfRange, and the consumer continues.
 //
 // Messages for live subjects that match the pattern arrive, too, with the offset -1. They need no acknowledgement.
 //

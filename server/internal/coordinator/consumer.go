@@ -134,6 +134,7 @@ func (s *sender) trimLocked(p *sharedPartition) {
 		return
 	}
 	if s.api.name != "" {
+		s.trimRecordsLocked(p, p.log.Log().LogStart())
 		p.records.Trim(groupreader.First(p.log))
 	}
 	// With share=partitions, the acknowledgement of a removed record still counts for the earlier ones.

@@ -267,13 +267,23 @@ type Reporter interface {
 	Report(*errcode.Error)
 }
 
+// Report implements Member. The protocols of other receivers than Reporters have no message for such an error.
+func (m *Consumer) Report(_ string, fault *errcode.Error) {
+	if to, canReport := m.receiver.(Reporter); canReport {
+		to.Report(fault)
+	}
+}
+
+// waitsFor reports whether the member can get records of a partition. The group's lock must be held.
+func (m *Consumer) waitsFor(p *sharedPartition) bool {
+	return m.started && !m.left && (p.owner == nil || p.owner == m)
+}
+
 // reportStallLocked passes an error of the bucket to the members that wait for a partition.
 func (s *sender) reportStallLocked(p *sharedPartition, fault *errcode.Error) {
 	for _, m := range s.consumers {
-		to, canReport := m.receiver.(Reporter)
-		waits := m.started && !m.left && (p.owner == nil || p.owner == m)
-		if canReport && waits && m.stall.Note(0, fault) { // one report stands for all partitions
-			to.Report(fault)
+		if m.waitsFor(p) && m.stall.Note(0, fault) { // one report stands for all partitions
+			m.Report(s.group.meta.Name, fault)
 		}
 	}
 }

@@ -197,6 +197,7 @@ type fakeMember struct {
 	idle       time.Duration
 	refusal    *errcode.Error
 	hasEnded   bool
+	notices    []string
 }
 
 func (m *fakeMember) Assign(_ string, generation group.Generation, positions []group.Position) {
@@ -204,6 +205,10 @@ func (m *fakeMember) Assign(_ string, generation group.Generation, positions []g
 	for _, p := range positions {
 		m.starts = append(m.starts, p.Next)
 	}
+}
+
+func (m *fakeMember) Report(_ string, fault *errcode.Error) {
+	m.notices = append(m.notices, fault.What)
 }
 
 func (*fakeMember) Revoke(string, group.Generation, []group.Partition) {}
@@ -219,7 +224,10 @@ type fakeReceiver struct {
 	got      offsets
 	replies  [][]byte
 	isSilent bool
+	notices  []string
 }
+
+func (r *fakeReceiver) Report(fault *errcode.Error) { r.notices = append(r.notices, fault.What) }
 
 func (r *fakeReceiver) Send(d *Delivery) SendResult {
 	if len(r.got) >= r.room {

@@ -65,18 +65,46 @@ func (ps *positionSet) cutHiddenLocked(at group.Partition, end record.Offset) {
 	}
 }
 
-// trimLocked moves a position up to the start of its log.
-func (ps *positionSet) trimLocked(start group.Position) {
-	next, _ := ps.group.state.Next(start.Partition)
+// trimLocked moves a position up to the start of its log. It returns the offsets that it has passed, and whether the group
+// has missed records among them.
+func (ps *positionSet) trimLocked(start group.Position) (_ group.Missed, hasMissed bool) {
+	state := ps.group.state
+	next, _ := state.Next(start.Partition)
+	before := state.Skipped(start.Partition)
 	ps.group.stepLocked(time.Now(), group.Trim{Position: start, Hidden: ps.notSkippedLocked(start.Partition, next, start.Next)})
+	return group.Missed{Partition: start.Partition, Range: group.Range{From: next, To: start.Next}}, state.Skipped(start.Partition) > before
 }
 
-// trimRecordsLocked does the same for the records of a partition.
+// trimRecordsLocked moves the records of a partition up to the start of their log, and reports the missed ones to the members.
 func (s *sender) trimRecordsLocked(p *sharedPartition, start record.Offset) {
 	if known := s.positions.hidden[p.logID()]; known.From <= p.records.Next() {
 		p.records.Pass(min(known.To, start), false)
 	}
+	from := p.records.Position()
+	before := p.records.Skipped()
 	p.records.Trim(start)
+	if p.records.Skipped() == before {
+		return
+	}
+	if earlier, ok := s.positions.unreported[p.name]; ok {
+		from = min(from, earlier.From)
+	}
+	put(&s.positions.unreported, p.name, group.Range{From: from, To: start})
+	s.reportMissedLocked()
+}
+
+// reportMissedLocked sends the notices about deleted records to the members that read their partitions. A notice waits
+// until its partition has such a member.
+func (s *sender) reportMissedLocked() {
+	for at, offsets := range s.positions.unreported {
+		p := s.parts.byName[at]
+		for _, m := range s.consumers {
+			if p != nil && m.waitsFor(p) {
+				m.Report(s.group.meta.Name, group.Missed{Partition: at, Range: offsets}.Notice())
+				delete(s.positions.unreported, at)
+			}
+		}
+	}
 }
 
 // storeHidden notes the offsets that were hidden since the groups have stored their positions.

@@ -19,6 +19,8 @@ import (
 type Member interface {
 	Assign(name string, generation group.Generation, positions []group.Position)
 	Revoke(name string, generation group.Generation, partitions []group.Partition)
+	// Report passes on an error after which the membership continues.
+	Report(name string, fault *errcode.Error)
 	// Fence reports that the client is no member any more.
 	Fence(name, reason string)
 	// Moved reports that the coordinator's term has ended. The client has to join at the next coordinator.

@@ -37,6 +37,8 @@ type positionSet struct {
 
 	changed         bool // positions have moved since the last checkpoint
 	checkpointParts int  // keys of that checkpoint in the metadata store
+
+	unreported map[group.Partition]group.Range // deleted records that the group has missed while it had no member
 }
 
 // restoreLocked notes which positions of an earlier term must be compared with their logs.
@@ -202,8 +204,9 @@ func (g *Group) currentLocked() []group.StoredPosition {
 	})
 }
 
-// aboveLogStartLocked moves positions up whose records were deleted before the group read them.
-func (g *Group) aboveLogStartLocked(positions []group.Position) []group.Position {
+// aboveLogStartLocked moves positions up whose records were deleted before the group read them, and reports
+// these records to the member that gets the positions.
+func (g *Group) aboveLogStartLocked(m Member, positions []group.Position) []group.Position {
 	for i, p := range positions {
 		t := g.env.topics.lookup(p.Topic)
 		if t == nil || int32(p.ID) >= t.Meta.Partitions {
@@ -220,7 +223,10 @@ func (g *Group) aboveLogStartLocked(positions []group.Position) []group.Position
 		}
 		if start := part.Log().Stats().LogStart; positions[i].Next < start {
 			positions[i].Next = start
-			g.positions.trimLocked(positions[i])
+			missed, hasMissed := g.positions.trimLocked(positions[i])
+			if hasMissed {
+				m.Report(g.meta.Name, missed.Notice())
+			}
 		}
 	}
 	return positions

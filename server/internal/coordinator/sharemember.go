@@ -260,6 +260,7 @@ func (m *shareMember) Fence(_, _ string)                                { m.rele
 func (m *shareMember) Moved(string)                                     { m.releaseLocked() }
 func (m *shareMember) Idle(now time.Time) time.Duration                 { return now.Sub(m.renewed) }
 func (*shareMember) Ping()                                              {}
+func (*shareMember) Report(string, *errcode.Error)                      {}
 func (*shareMember) Assign(string, group.Generation, []group.Position)  {}
 func (*shareMember) Revoke(string, group.Generation, []group.Partition) {}
 

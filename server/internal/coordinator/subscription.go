@@ -75,6 +75,7 @@ func (m *Consumer) Start() {
 		}
 	}
 	s.group.dispatch.startLocked(s, m)
+	s.reportMissedLocked()
 	s.startLocked()
 	s.signal()
 }

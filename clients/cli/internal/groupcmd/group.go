@@ -80,7 +80,7 @@ const groupSettingsHelp = `  share               How members share the work. Wit
 With share=records:
 
   ack                 With none, a record counts as processed when it is sent. With explicit, a member must
-                      acknowledge it, which Kafka share consumers need. Default: none.
+                      acknowledge it, which Kafka share consumers need. There is no default, so you must choose.
   max_ack_pending     Maximum number of records in flight. Default: 1000.
   filter              Subjects or patterns, such as sensors.*.temp,lights. Only their records are delivered, from a topic
                       that records subjects. Default: all.

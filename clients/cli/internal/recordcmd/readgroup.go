@@ -61,6 +61,8 @@ type groupReading struct {
 	topics []string
 	exit   bool // at the end of the log
 	ack    bool // acknowledge the records of a queue group
+	// missed is the error at the end if the group has passed records that were deleted or are damaged.
+	missed error
 	// With exit, these are the ends of the partitions when the member first had nothing to read, and the time until
 	// which it waits for the open transactions before them.
 	ends       map[place]trunkline.Offset
@@ -113,7 +115,8 @@ func (cs *commands) subGroup(cmd *cobra.Command, g groupReading, all []address.A
 			case err != nil:
 				return err
 			case shared:
-				return g.readQueue(ctx, c, explicit)
+				err = g.readQueue(ctx, c, explicit)
+				return cmp.Or(err, g.missed)
 			}
 		}
 		late := time.AfterFunc(shell.ConnectPatience, func() {
@@ -125,7 +128,7 @@ func (cs *commands) subGroup(cmd *cobra.Command, g groupReading, all []address.A
 			return err
 		}
 		err = g.follow(ctx, c, member)
-		return cmp.Or(err, member.Close())
+		return cmp.Or(err, g.missed, member.Close())
 	}
 	if g.exit {
 		return cs.shell.Connected(read)(cmd, g.topics)
@@ -167,7 +170,6 @@ func (g *groupReading) checkTopics(ctx context.Context, c *trunkline.Client) err
 // follow prints the records that the member gets. A record counts as processed when the member is polled again, so
 // before that standard output must have accepted it.
 func (g *groupReading) follow(ctx context.Context, c *trunkline.Client, member *trunkline.GroupConsumer) error {
-	var damage error
 	for {
 		records, err := g.poll(ctx, member)
 		if g.exit && isUnavailable(ctx, err) { // old records in a bucket
@@ -176,17 +178,14 @@ func (g *groupReading) follow(ctx context.Context, c *trunkline.Client, member *
 		switch notice := err.(type) { // not wrapped: the consumer continues
 		case nil:
 		case *trunkline.ServerError, *trunkline.GapError, *trunkline.CorruptError:
-			g.shell.Warn(notice)
-			if errors.Is(err, trunkline.ErrCorrupt) {
-				damage = err
-			}
+			g.warn(notice)
 			continue
 		default:
 			if ctx.Err() != nil || !g.exit || !errors.Is(err, context.DeadlineExceeded) {
 				return err
 			}
 			if done, err := g.isDone(ctx, c, member); done || err != nil {
-				return cmp.Or(err, damage)
+				return err
 			}
 			continue
 		}
@@ -196,8 +195,24 @@ func (g *groupReading) follow(ctx context.Context, c *trunkline.Client, member *
 		}
 		err = cmp.Or(err, g.flush())
 		if err != nil || !more {
-			return cmp.Or(err, g.commitPrinted(ctx, member, &records[0]), damage)
+			return cmp.Or(err, g.commitPrinted(ctx, member, &records[0]))
 		}
+	}
+}
+
+// errMissed ends a run in which the group has passed deleted records.
+var errMissed = errors.New("the output is incomplete, because records were deleted before the group read them; the next run continues normally")
+
+// warn prints an error after which the member continues, and notes whether it makes the output incomplete.
+func (g *groupReading) warn(notice error) {
+	g.shell.Warn(notice)
+	gap, isGap := errors.AsType[*trunkline.GapError](notice)
+	isTruncation := isGap && gap.To < gap.From
+	switch {
+	case errors.Is(notice, trunkline.ErrCorrupt):
+		g.missed = notice
+	case errors.Is(notice, trunkline.ErrOffsetOutOfRange) && !isTruncation:
+		g.missed = errMissed
 	}
 }
 
@@ -258,21 +273,16 @@ func (g *groupReading) checkQueueTopic(ctx context.Context, c *trunkline.Client)
 // group shares partitions, sub reads it like any other group. It returns an error if the flags do not fit the group.
 func (g *groupReading) checkQueue(ctx context.Context, c *trunkline.Client) (explicit, shared bool, _ error) {
 	info, err := c.GroupInfo(ctx, g.group)
-	missing := errors.Is(err, trunkline.ErrNotFound) // the subscription creates it, with ack=none
-	if err != nil && !missing {
+	if errors.Is(err, trunkline.ErrNotFound) {
+		info, err = g.createQueue(ctx, c)
+	}
+	if err != nil || info.Settings["share"] != "records" {
 		return false, false, err
 	}
-	if !missing && info.Settings["share"] != "records" {
-		return false, false, nil
-	}
-	explicit = !missing && info.Settings["ack"] == "explicit"
-	err = nil
+	explicit = info.Settings["ack"] == "explicit"
 	switch {
 	case explicit && !g.ack:
 		err = shell.Usage("group %s has ack=explicit, so its records are redelivered until they are acknowledged; add --ack", g.group)
-	case missing && g.ack:
-		err = shell.Usage("group %s does not exist; create it with trunkline group create %s --set share=records --set ack=explicit",
-			g.group, errcode.Quote(g.group))
 	case !explicit && g.ack:
 		err = shell.Usage("group %s has ack=none, so its records are done when they are sent; leave out --ack, or use a group with ack=explicit", g.group)
 	case !explicit && g.bounded:
@@ -282,6 +292,25 @@ func (g *groupReading) checkQueue(ctx context.Context, c *trunkline.Client) (exp
 		err = g.checkJoins(ctx, c)
 	}
 	return explicit, err == nil, err
+}
+
+// createQueue creates a missing queue if the user has chosen acknowledgements. It begins with the oldest record.
+func (g *groupReading) createQueue(ctx context.Context, c *trunkline.Client) (*trunkline.GroupInfo, error) {
+	if !g.ack {
+		return nil, shell.Usage("group %s does not exist; add --ack to create it with ack=explicit, or accept that a failing worker loses records with "+
+			"trunkline group create %s --set share=records --set ack=none", g.group, errcode.Quote(g.group))
+	}
+	if err := g.checkJoins(ctx, c); err != nil {
+		return nil, err
+	}
+	err := c.CreateGroup(ctx, g.group, map[string]string{"share": "records", "ack": "explicit"})
+	switch {
+	case err == nil:
+		g.shell.Note("trunkline: created the group %s with share=records and ack=explicit", g.group)
+	case !errors.Is(err, trunkline.ErrExists): // another worker may have created it just now
+		return nil, err
+	}
+	return c.GroupInfo(ctx, g.group)
 }
 
 // checkJoins refuses a queue whose subscription would get only live messages, because these cannot be acknowledged.
@@ -308,12 +337,18 @@ func (g *groupReading) readQueue(ctx context.Context, c *trunkline.Client, expli
 	}
 	err = g.followQueue(ctx, c, member)
 	left := member.Close()
-	for !explicit && !platform.IsClosedPipe(err) { // the records that have arrived do not come again
+	for !platform.IsClosedPipe(err) {
 		records, closed := member.Poll(context.WithoutCancel(ctx), groupRecords)
-		if closed != nil {
+		if notice, ok := closed.(*trunkline.ServerError); ok { // not wrapped: records may follow
+			if errors.Is(notice, trunkline.ErrOffsetOutOfRange) {
+				g.warn(notice)
+			}
+			continue
+		}
+		if closed != nil || explicit {
 			break
 		}
-		if _, failed := g.printQueue(ctx, c, records); failed != nil {
+		if _, failed := g.printQueue(ctx, c, records); failed != nil { // the records that have arrived do not come again
 			return failed
 		}
 	}
@@ -340,7 +375,7 @@ func (g *groupReading) followQueue(ctx context.Context, c *trunkline.Client, mem
 			if g.ack && notice.Code == errcode.NotAllowed {
 				return fmt.Errorf("%s: %w", unacknowledged, notice)
 			}
-			g.shell.Warn(notice)
+			g.warn(notice)
 			continue
 		}
 		if err != nil {

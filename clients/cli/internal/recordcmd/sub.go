@@ -32,9 +32,11 @@ func (cs *commands) subCommand() *cobra.Command {
 			"position, as in sensors.attic@earliest.\n\n" +
 			"With --group, the command joins a consumer group, which is created if necessary. The members of a group share the\n" +
 			"partitions of the topics. Offsets are committed after the records are written to standard output, and the group\n" +
-			"resumes from these offsets.\n\n" +
+			"resumes from these offsets. If records were deleted before the group read them, the command prints the remaining\n" +
+			"records, and then exits with 1.\n\n" +
 			"A group name with a colon is a queue group: the members of orders:workers share the records of orders, and each record\n" +
-			"goes to one member. If the group has ack=explicit, --ack is needed: it acknowledges each record after it was printed.\n\n" +
+			"goes to one member. If the group has ack=explicit, --ack is needed: it acknowledges each record after it was printed.\n" +
+			"With --ack, a missing queue is created with ack=explicit, and begins with the oldest record.\n\n" +
 			formatHelp + "\n\n" + decodeHelp + whereHelp + untilHelp +
 			"Without --exit it waits if that position is in the future." + delayHelp,
 		Example: "  trunkline sub orders@earliest\n" +

@@ -295,6 +295,13 @@ func (f *Fetcher) End(err error) {
 	wake.Raise(f.ready)
 }
 
+// Report makes Next return a Chunk with an error that does not end the fetching.
+func (f *Fetcher) Report(err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.pushLocked(&Chunk{Err: err})
+}
+
 // HasPartition reports whether a partition is read; id -1 stands for any partition of the topic.
 func (f *Fetcher) HasPartition(topic string, id partition.ID) bool {
 	f.mu.Lock()

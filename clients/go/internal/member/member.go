@@ -43,6 +43,9 @@ type Host interface {
 	Revoked(ctx context.Context, all []*Assignment)
 	// Lost stops reading partitions that other members may own already.
 	Lost(ctx context.Context, all []*Assignment)
+	// Notified gets an error of the server after which the membership continues. It is called on the reader of the
+	// connection, also during other calls, so it must not block.
+	Notified(err error)
 	// Ended is called once if the Member cannot join again.
 	Ended(err error)
 }

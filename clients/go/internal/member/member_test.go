@@ -44,6 +44,7 @@ func (c calls) add(what string, all []*Assignment) {
 func (c calls) Assigned(_ context.Context, all []*Assignment) { c.add("assigned", all) }
 func (c calls) Revoked(_ context.Context, all []*Assignment)  { c.add("revoked", all) }
 func (c calls) Lost(_ context.Context, all []*Assignment)     { c.add("lost", all) }
+func (c calls) Notified(error)                                {}
 func (c calls) Ended(err error)                               { c <- "ended " + err.Error() }
 
 // play joins group g on servers that play scripts, one for each connection.

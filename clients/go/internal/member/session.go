@@ -134,11 +134,14 @@ func (s *session) pop() event {
 	return e
 }
 
-// Async ends the session if the server has ended the membership.
+// Async ends the session if the server has ended the membership, and passes a notice of deleted records on.
 func (s *session) Async(code errcode.Code, err error) {
-	if code == errcode.StaleGeneration {
+	switch code {
+	case errcode.StaleGeneration:
 		s.endAssignments()
 		s.fence = err
+	case errcode.OffsetOutOfRange:
+		s.member.host.Notified(err)
 	}
 }
 

@@ -162,6 +162,11 @@ func (m member) Revoke(name string, generation group.Generation, partitions []gr
 	m.conn.box.Send(func(dst []byte) []byte { return command.AppendRevoke(dst, name, generation, partitions) })
 }
 
+// Report implements service.Member.
+func (m member) Report(name string, fault *errcode.Error) {
+	m.conn.box.Send(func(dst []byte) []byte { return line.AppendAsyncErr(dst, fault, "JOIN "+name) })
+}
+
 // Fence implements service.Member.
 func (m member) Fence(name, reason string) {
 	m.conn.box.Send(func(dst []byte) []byte { return command.AppendFence(dst, name, reason) })

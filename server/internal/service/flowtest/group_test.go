@@ -39,10 +39,11 @@ func (m *member) Revoke(_ string, generation group.Generation, partitions []grou
 	}
 }
 
-func (m *member) Fence(string, string)         { m.events <- event{text: "FENCE"} }
-func (m *member) Moved(string)                 {}
-func (m *member) Idle(time.Time) time.Duration { return 0 }
-func (m *member) Ping()                        {}
+func (m *member) Report(string, *errcode.Error) {}
+func (m *member) Fence(string, string)          { m.events <- event{text: "FENCE"} }
+func (m *member) Moved(string)                  {}
+func (m *member) Idle(time.Time) time.Duration  { return 0 }
+func (m *member) Ping()                         {}
 
 func (w *world) join(name, topic string) (*member, *service.Membership) {
 	w.Helper()

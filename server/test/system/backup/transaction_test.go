@@ -147,7 +147,7 @@ func TestReadingCommandsNameTheTransactionThatDelaysThem(t *testing.T) {
 	const note = "the records from t/0@1 on wait for an open transaction: till, which began"
 	for _, command := range []string{
 		"get t --until latest", "get t --until 2", "get t --where a=b", "sub t@earliest --exit --json", "sub s.a@earliest --exit",
-		"sub t --group g --exit", "sub t --group t:q --exit",
+		"sub t --group g --exit", "sub t --group t:q --ack --exit",
 	} {
 		from.run("trunkline "+command+" 2>&1 > /dev/null", 1, "the output is incomplete", note)
 	}
