@@ -1,128 +1,58 @@
-// Package tombstone finds tombstones that have missed the partition of their key, for the CLI, the console and the HTTP API.
+// Package tombstone finds the partitions that need a key's tombstone, for the CLI, the console and the HTTP API.
 //
-// Keys have no index, so a Check gets the newest records of each partition after the publish. If they lack the key, the
-// other keys among them show whether the producers use the topic's partitioner.
+// A tombstone deletes only the records of its own partition, and producers can use another partitioner than the topic.
+// Keys have no index in the log, so the publisher reads the topic into an Index first.
 package tombstone
 
 import (
-	"fmt"
-	"maps"
+	"hash/maphash"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
-const (
-	// ReadTime limits the reading for one Check.
-	ReadTime = 2 * time.Second
-
-	recordsMax   = 10_000 // read from all partitions together, and also the number of checked keys
-	readBytesMax = 16 << 20
-	keyBytesMax  = 256 << 10 // limits the checked keys, and also the samples, so that they fit into one request
-	samplesMax   = 32        // for each partition
-)
-
-// Check examines the tombstones of one topic. The zero value is empty.
-type Check struct {
-	count   int // tombstones, including those beyond the limits
-	deleted map[string]*deletion
-	samples map[partition.ID][]string // keys of other records
-
-	keyBytes, sampleBytes, readBytes int
+// Index has the partitions in which the newest record of a key has a value.
+type Index struct {
+	seed    maphash.Seed
+	byKey   map[uint64][]partition.ID // by the hash of the key
+	hasEach bool                      // it adds each key that it observes
 }
 
-type deletion struct {
-	named    partition.ID          // chosen by the user, or partition.None
-	isAlive  map[partition.ID]bool // whether the key's newest record in a partition has a value
-	hadValue bool
-}
-
-// Add notes a tombstone. named is partition.None if the topic's partitioner has placed it.
-func (c *Check) Add(key []byte, named partition.ID) {
-	if c.deleted == nil {
-		c.deleted = make(map[string]*deletion)
-		c.samples = make(map[partition.ID][]string)
+// NewIndex returns an Index for some keys, or for all keys if there are none.
+func NewIndex(keys ...[]byte) *Index {
+	x := &Index{seed: maphash.MakeSeed(), byKey: make(map[uint64][]partition.ID), hasEach: len(keys) == 0}
+	for _, key := range keys {
+		x.byKey[maphash.Bytes(x.seed, key)] = nil
 	}
-	c.count++
-	if len(c.deleted) < recordsMax && c.keyBytes < keyBytesMax {
-		c.keyBytes += len(key)
-		c.deleted[string(key)] = &deletion{named: named, isAlive: make(map[partition.ID]bool)}
+	return x
+}
+
+// Observe takes the next record of a partition. The id is partition.None for a record that the caller is publishing, and
+// whose partition the topic chooses.
+func (x *Index) Observe(id partition.ID, key, value []byte) {
+	hash := maphash.Bytes(x.seed, key)
+	ids, isKnown := x.byKey[hash]
+	switch {
+	case key == nil, !isKnown && !x.hasEach:
+	case value == nil:
+		x.byKey[hash] = slices.DeleteFunc(ids, func(other partition.ID) bool { return other == id })
+	case !slices.Contains(ids, id):
+		x.byKey[hash] = append(ids, id)
 	}
 }
 
-// IsEmpty reports whether there is no tombstone.
-func (c *Check) IsEmpty() bool { return c.count == 0 }
-
-// Depth returns how many of the newest records to read in each partition.
-func (c *Check) Depth(partitions int) int { return max((recordsMax+c.count)/partitions, samplesMax) }
-
-// Observe takes the next record of a partition, and reports whether the reading should continue.
-func (c *Check) Observe(id partition.ID, key, value []byte) bool {
-	switch d := c.deleted[string(key)]; {
-	case key == nil:
-	case d != nil:
-		d.isAlive[id] = value != nil
-		d.hadValue = d.hadValue || value != nil
-	case value != nil && len(c.samples[id]) < samplesMax && c.sampleBytes+len(key) <= keyBytesMax:
-		c.sampleBytes += len(key)
-		c.samples[id] = append(c.samples[id], string(key))
+// Delete returns the partitions that need a tombstone for a key, at least one, and forgets the key's values.
+// partition.None stands for the choice of the topic. locate returns that choice, or partition.None after a failure.
+func (x *Index) Delete(key []byte, locate func(key []byte) partition.ID) []partition.ID {
+	hash := maphash.Bytes(x.seed, key)
+	ids := x.byKey[hash]
+	if len(ids) == 0 {
+		return []partition.ID{partition.None}
 	}
-	c.readBytes += len(key) + len(value)
-	return c.readBytes < readBytesMax
-}
-
-// Warnings returns a text for each key that may not be deleted. locate returns the partitions that the topic's partitioner
-// chooses for keys, or nil after a failure.
-func (c *Check) Warnings(locate func(*partition.Keys) []partition.ID) map[string]string {
-	homes := c.homes(locate)
-	isElsewhere := func(key string, id partition.ID) bool {
-		home, isKnown := homes[key]
-		return isKnown && home != id
+	x.byKey[hash] = nil
+	if i := slices.Index(ids, partition.None); i >= 0 && len(ids) > 1 { // no partition gets two tombstones
+		ids[i] = locate(key)
 	}
-	hasStrays := false
-	for id, keys := range c.samples {
-		hasStrays = hasStrays || slices.ContainsFunc(keys, func(key string) bool { return isElsewhere(key, id) })
-	}
-	all := make(map[string]string)
-	for key, d := range c.deleted {
-		hasTombstone := slices.Contains(slices.Collect(maps.Values(d.isAlive)), false) // it need not be committed yet
-		var missed []string
-		for _, id := range slices.Sorted(maps.Keys(d.isAlive)) {
-			if d.isAlive[id] && (hasTombstone || isElsewhere(key, id)) {
-				missed = append(missed, fmt.Sprint("partition ", id))
-			}
-		}
-		if missed != nil {
-			all[key] = fmt.Sprintf("the key %.80q is not deleted, because it has records in %s, and the tombstone went to another partition; "+
-				"publish a tombstone there too", key, strings.Join(missed, " and "))
-		} else if hasStrays && !d.hadValue && d.named == partition.None {
-			all[key] = fmt.Sprintf("the key %.80q may have records in another partition than its tombstone, because recent keys are not where the "+
-				"topic's partitioner puts them; search for the key, and publish a tombstone to its partition", key)
-		}
-	}
-	return all
-}
-
-// homes returns the partitions of the tombstones, and those in which the samples are expected.
-func (c *Check) homes(locate func(*partition.Keys) []partition.ID) map[string]partition.ID {
-	homes := make(map[string]partition.ID)
-	var keys partition.Keys
-	for _, key := range slices.Concat(slices.Collect(maps.Values(c.samples))...) {
-		keys.Append([]byte(key))
-	}
-	for key, d := range c.deleted {
-		if d.named == partition.None {
-			keys.Append([]byte(key))
-		} else {
-			homes[key] = d.named
-		}
-	}
-	if ids := locate(&keys); len(ids) == keys.Len() {
-		for i, key := range keys.All() {
-			homes[string(key)] = ids[i]
-		}
-	}
-	return homes
+	slices.Sort(ids)
+	return slices.Compact(ids)
 }

@@ -1,36 +1,43 @@
 package tombstone
 
 import (
-	"strings"
+	"slices"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
-func TestCheckWarnsIfTheKeyMayBeInAnotherPartition(t *testing.T) {
+func TestDeleteReturnsThePartitionsWithAValue(t *testing.T) {
+	type observed struct {
+		id    partition.ID
+		key   string
+		value []byte
+	}
+	const home = 1
+	value := []byte("v")
 	for name, row := range map[string]struct {
-		records string // each has a partition, a key, and + for a value or - for null
-		named   partition.ID
-		want    string
+		records []observed
+		want    []partition.ID
 	}{
-		"same partition":            {"0k+ 0k- 1x+", partition.None, ""},
-		"other partition":           {"0k- 1k+", partition.None, "in partition 1,"},
-		"both partitions":           {"0k+ 0k- 1k+", partition.None, "in partition 1,"},
-		"deleted in both":           {"0k- 1k+ 1k-", 1, ""},
-		"wrong partition named":     {"0k+", 1, "in partition 0,"},
-		"tombstone not visible yet": {"0k+", partition.None, ""},
-		"old key":                   {"0x+ 0k-", partition.None, ""},
-		"old key, other placement":  {"0k- 1x+", partition.None, "may have"},
-		"old key, partition named":  {"1x+ 1k-", 1, ""},
+		"unknown key":            {[]observed{{2, "other", value}}, []partition.ID{partition.None}},
+		"one partition":          {[]observed{{2, "k", value}, {2, "k", value}}, []partition.ID{2}},
+		"two partitions":         {[]observed{{2, "k", value}, {0, "k", []byte{}}}, []partition.ID{0, 2}},
+		"deleted in one":         {[]observed{{2, "k", value}, {0, "k", value}, {2, "k", nil}}, []partition.ID{0}},
+		"being published":        {[]observed{{partition.None, "k", value}}, []partition.ID{partition.None}},
+		"also stored elsewhere":  {[]observed{{2, "k", value}, {partition.None, "k", value}}, []partition.ID{home, 2}},
+		"also stored at its own": {[]observed{{home, "k", value}, {partition.None, "k", value}}, []partition.ID{home}},
 	} {
-		var c Check
-		c.Add([]byte("k"), row.named)
-		for r := range strings.FieldsSeq(row.records) {
-			c.Observe(partition.ID(r[0]-'0'), []byte(r[1:2]), map[byte][]byte{'+': {}}[r[2]])
-		}
-		got := c.Warnings(func(keys *partition.Keys) []partition.ID { return make([]partition.ID, keys.Len()) })["k"]
-		if (got == "") != (row.want == "") || !strings.Contains(got, row.want) {
-			t.Errorf("%s: got %q, want %q", name, got, row.want)
+		for _, x := range []*Index{NewIndex(), NewIndex([]byte("k"))} {
+			for _, r := range row.records {
+				x.Observe(r.id, []byte(r.key), r.value)
+			}
+			locate := func([]byte) partition.ID { return home }
+			if got := x.Delete([]byte("k"), locate); !slices.Equal(got, row.want) {
+				t.Errorf("%s: got %v, want %v", name, got, row.want)
+			}
+			if got := x.Delete([]byte("k"), locate); !slices.Equal(got, []partition.ID{partition.None}) {
+				t.Errorf("%s: a second deletion gets %v", name, got)
+			}
 		}
 	}
 }

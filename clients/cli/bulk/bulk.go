@@ -2,7 +2,7 @@
 //
 // It sends batches, which are several times as fast as single records. Some records are sent with PUB: the first one of
 // a topic that does not exist, because it creates the topic; a record that fits into message.bytes but not with a batch
-// header; and messages to live subjects.
+// header; messages to live subjects; and records that the topic must deduplicate.
 package bulk
 
 import (
@@ -59,6 +59,9 @@ type Publisher struct {
 	way      way
 	room     int // bytes of a record that fits into a batch
 	repeated atomic.Int64
+
+	identified      []identified
+	identifiedBytes int64
 }
 
 // way is how records go.
@@ -141,6 +144,7 @@ func (p *Publisher) Repeated() int64 { return p.repeated.Load() }
 
 // Publish takes a record as Producer.Produce does. done may be called before it returns.
 func (p *Publisher) Publish(ctx context.Context, to string, m *trunkline.Message, done func(trunkline.Ack, error)) error {
+	p.Settle(ctx) // a batch must not overtake the records of PublishOnce
 	if p.way == wayUnknown {
 		if sent, err := p.begin(ctx, to, m, done); sent || err != nil {
 			return err
@@ -236,26 +240,33 @@ func (p *Publisher) single(ctx context.Context, to string, m *trunkline.Message,
 		return fmt.Errorf("%w: header %q cannot be sent by PUB, and the record does not go in a batch: there is no such topic, or the record "+
 			"is too large for its message.bytes; make the topic with trunkline topic create, or raise message.bytes", trunkline.ErrInvalid, name)
 	}
+	ack, repeated, err := p.retry(ctx, to, m)
+	p.repeated.Add(repeated)
+	done(ack, err)
+	return nil
+}
+
+// retry publishes a record by PUB until it has an outcome that stays. It also returns how often it has repeated the record after
+// an unknown outcome.
+func (p *Publisher) retry(ctx context.Context, to string, m *trunkline.Message) (ack trunkline.Ack, repeated int64, _ error) {
 	end := time.Now().Add(Patience)
 	for try := 1; ; try++ {
-		ack, err := p.publish(ctx, to, m)
+		r, err := p.client.Publish(ctx, to, m)
+		if err == nil {
+			ack, err = p.await(ctx, r)
+		}
 		if err == nil || !mayPass(err) || ctx.Err() != nil || time.Now().After(end) {
-			done(ack, err)
-			return nil
+			return ack, repeated, err
 		}
 		if errors.Is(err, trunkline.ErrOutcomeUnknown) {
-			p.repeated.Add(1)
+			repeated++
 		}
 		_ = retryPauses.Wait(ctx, try) // the loop checks ctx
 	}
 }
 
-// publish publishes a record once. An interruption leaves the server answerPatience to answer.
-func (p *Publisher) publish(ctx context.Context, to string, m *trunkline.Message) (trunkline.Ack, error) {
-	r, err := p.client.Publish(ctx, to, m)
-	if err != nil {
-		return trunkline.Ack{}, err
-	}
+// await returns the outcome of a publish. An interruption leaves the server answerPatience to answer.
+func (p *Publisher) await(ctx context.Context, r *trunkline.Result) (trunkline.Ack, error) {
 	select {
 	case <-r.Done():
 	case <-ctx.Done():
@@ -309,6 +320,7 @@ func unusual(r rune) bool {
 
 // Flush waits until every record has its outcome. The callbacks report failures.
 func (p *Publisher) Flush(ctx context.Context) error {
+	p.Settle(ctx)
 	if p.way == waySingle {
 		err := p.client.Flush(ctx)
 		if _, cut := errors.AsType[*trunkline.LinkError](err); cut && ctx.Err() == nil {
@@ -325,4 +337,5 @@ func (p *Publisher) Close() {
 	cancel()
 	_ = p.producer.Close(over) // the callbacks have reported it
 	_ = p.client.Close()
+	p.Settle(over)
 }

@@ -22,6 +22,18 @@ func NamesPartition(text []byte) bool {
 	return json.Unmarshal(text, &l) == nil && l.Partition != 0
 }
 
+// Origin returns the topic from which a record that ParseRecord has accepted was saved, or "" unless it has a topic and an offset.
+func Origin(text []byte) string {
+	var l struct {
+		Topic  string
+		Offset *int64
+	}
+	if json.Unmarshal(text, &l) != nil || l.Offset == nil {
+		return ""
+	}
+	return l.Topic
+}
+
 // IsBlank reports whether a line is blank, as the last line of a file may be.
 func IsBlank(line []byte) bool { return len(bytes.Trim(line, " \t\r")) == 0 }
 

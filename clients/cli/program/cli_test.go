@@ -188,13 +188,13 @@ func TestErrorsInJSON(t *testing.T) {
 	}
 	late, _ := errcode.Timeout.Advice()
 	runCommands(t, []commandCase{
-		{"of the server", "--json pub one x", "", []string{"> PUB one 1\n> x\n< -ERR TIMEOUT 'late; look'"},
+		{"of the server", "--json pub one x", "", []string{oneTopic + "> PUB one 1\n> x\n< -ERR TIMEOUT 'late; look'"},
 			outcome{
 				1, "",
 				fmt.Sprintf(`{"error":{"code":"TIMEOUT","text":"late","cause":%q,"fix":"look","retriable":true,"outcome":"unknown","exit":1}}`+"\n",
 					late.Cause),
 			}},
-		{"of the link", "pub one x --json", "", []string{"> PUB one 1\n> x\ncut"},
+		{"of the link", "pub one x --json", "", []string{oneTopic + "> PUB one 1\n> x\ncut"},
 			outcome{1, "", `{"error":{"text":"connection closed before the response, outcome unknown: ` +
 				`server closed the connection","outcome":"unknown","exit":1}}` + "\n"}},
 		{"over damage", "sub one -c 1 --json", "", []string{

@@ -38,7 +38,7 @@ func TestInterruptEndsACommand(t *testing.T) {
 		if _, err := w.WriteString("a\nb"); err != nil {
 			t.Fatal(err)
 		}
-		at := interruptBetween(t, named+noTopic+"> PUB one 1\n> a\n< +OK one/0@0 disk\n"+noTopic, cancel, "> PING\n< PONG")
+		at := interruptBetween(t, named+oneTopic+noTopic+"> PUB one 1\n> a\n< +OK one/0@0 disk\n"+noTopic, cancel, "> PING\n< PONG")
 		got := runWith(t, ctx, r, "pub", "one", "--lines", "-s", at)
 		if got.code != 130 || !strings.HasPrefix(got.err, "1 of 1 records acknowledged (disk)") {
 			t.Errorf("%+v", got)

@@ -50,20 +50,20 @@ func TestReadCommands(t *testing.T) {
 			outcome{0, `{"dry_run":true,"topic":"one","records":4,"bytes":108}` + "\n", ""}},
 
 		{"pub template", "pub one x{{.Count}} --key k{{.Count}} --count 2", "", []string{
-			"> HPUB one 21 23\n> NATS/1.0\n> Key: k1\n>\n> x1\n> HPUB one 21 23\n> NATS/1.0\n> Key: k2\n>\n> x2\n< +OK one/1@0 disk\n< +OK one/1@1 disk",
+			oneTopic + "> HPUB one 21 23\n> NATS/1.0\n> Key: k1\n>\n> x1\n> HPUB one 21 23\n> NATS/1.0\n> Key: k2\n>\n> x2\n< +OK one/1@0 disk\n< +OK one/1@1 disk",
 		},
 			outcome{0, "one/1@0 disk\none/1@1 disk\n", ""}},
-		{"pub braces that are no template", "pub one x{{", "", []string{"> PUB one 3\n> x{{\n< +OK one/1@0 disk"}, outcome{0, "one/1@0 disk\n", ""}},
+		{"pub braces that are no template", "pub one x{{", "", []string{oneTopic + "> PUB one 3\n> x{{\n< +OK one/1@0 disk"}, outcome{0, "one/1@0 disk\n", ""}},
 		{"pub braces many times", "pub one x{{ --count 1 --template=false", "",
-			[]string{"> PUB one 3\n> x{{\n< +OK one/1@0 disk"}, outcome{0, "one/1@0 disk\n", ""}},
+			[]string{oneTopic + "> PUB one 3\n> x{{\n< +OK one/1@0 disk"}, outcome{0, "one/1@0 disk\n", ""}},
 		{"pub null", "pub one --null --key k", "", []string{
-			"> HPUB one 38 38\n> NATS/1.0\n> Key: k\n> Null-Value: true\n>\n>\n< +OK one/1@0 disk\n" + notStored,
+			oneTopic + "> HPUB one 38 38\n> NATS/1.0\n> Key: k\n> Null-Value: true\n>\n>\n< +OK one/1@0 disk",
 		}, outcome{0, "one/1@0 disk\n", ""}},
 		{"pub binary key", "pub one x --key-base64 /w==", "", []string{
-			"> HPUB one 30 31\n> NATS/1.0\n> Key-Base64: /w==\n>\n> x\n< +OK one/1@0 disk",
+			oneTopic + "> HPUB one 30 31\n> NATS/1.0\n> Key-Base64: /w==\n>\n> x\n< +OK one/1@0 disk",
 		}, outcome{0, "one/1@0 disk\n", ""}},
 		{"pub stopped tells how far it came", "pub one x --count 3", "",
-			[]string{"> PUB one 1\n> x\n> PUB one 1\n> x\n> PUB one 1\n> x\n< +OK one/0@0 disk\ncut"},
+			[]string{oneTopic + "> PUB one 1\n> x\n> PUB one 1\n> x\n> PUB one 1\n> x\n< +OK one/0@0 disk\ncut"},
 			outcome{1, "one/0@0 disk\n", "outcome unknown: server closed the connection\n"}},
 	})
 }

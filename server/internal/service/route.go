@@ -177,6 +177,11 @@ func (c *Client) IsStored(subject []byte) bool {
 	return recorder != nil || c.broker.Topics().Lookup(subject) != nil
 }
 
+// CompactsSeveralPartitions reports whether the route leads to a compacted topic in which a key can be in several partitions.
+func (r Route) CompactsSeveralPartitions() bool {
+	return r.topic != nil && !r.recorded && r.topic.Set.IsCompacted() && r.topic.Meta.Partitions > 1
+}
+
 // HasTopic reports whether a topic exists that the client may describe.
 func (c *Client) HasTopic(name []byte) bool {
 	return c.broker.Topics().Lookup(name) != nil && c.May(Describe, Topic(string(name)))

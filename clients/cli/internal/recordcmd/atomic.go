@@ -12,6 +12,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/bulk"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/tombstone"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
@@ -23,14 +24,14 @@ type committedJSON struct {
 }
 
 // publishAtomic publishes all records of a source in one transaction.
-func (cs *commands) publishAtomic(ctx context.Context, c *trunkline.Client, to string, source *lineSource) error {
+func (cs *commands) publishAtomic(ctx context.Context, c *trunkline.Client, keys *keySearch, source *lineSource) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var limit *time.Timer // counts from the end of the input
 	var size uint64
 	start := time.Now()
 	err := c.Transact(ctx, func(tx *trunkline.Tx) (err error) {
-		size, err = addLines(tx, to, source, c.Info().MaxPending)
+		size, err = addLines(ctx, tx, keys, source, c.Info().MaxPending)
 		limit = time.AfterFunc(bulk.Patience, func() { cancel(context.DeadlineExceeded) })
 		return err
 	})
@@ -45,7 +46,6 @@ func (cs *commands) publishAtomic(ctx context.Context, c *trunkline.Client, to s
 	cs.shell.Note("%d %s committed, %s in %v", source.count(), unit, humanize.IBytes(size), time.Since(start).Round(time.Millisecond))
 	source.placed = source.placed || source.corrects // a commit does not report the partitions
 	cs.noteInput(source)
-	source.encoding.tombstones.report(ctx, cs.shell, c)
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(committedJSON{trunkline.TransactionCommitted, source.count(), size})
 	}
@@ -63,7 +63,13 @@ func leastBytes(m *trunkline.Message) int {
 }
 
 // addLines returns the size of the values. It stops reading when the server's limit is exceeded, unless that is 0.
-func addLines(tx *trunkline.Tx, to string, source *lineSource, limit int) (size uint64, _ error) {
+func addLines(ctx context.Context, tx *trunkline.Tx, keys *keySearch, source *lineSource, limit int) (size uint64, _ error) {
+	to := keys.to.String()
+	keys.index = tombstone.NewIndex() // from the first line on, because a search does not see the earlier lines
+	stage := func(_ context.Context, to string, m *trunkline.Message, _ func(trunkline.Ack, error)) error {
+		return tx.Publish(to, m)
+	}
+	publish := keys.wrap(stage, func(context.Context) error { return nil })
 	staged := 0
 	for {
 		m, number, err := source.next()
@@ -76,7 +82,7 @@ func addLines(tx *trunkline.Tx, to string, source *lineSource, limit int) (size 
 			}
 		}
 		if err == nil {
-			err = tx.Publish(to, m)
+			err = publish(ctx, to, m, nil)
 		}
 		if err != nil {
 			return 0, fmt.Errorf("line %d: %w", number, err)

@@ -198,8 +198,8 @@ func (f *schemaFlags) encode(m *trunkline.Message, data *[]byte) (err error) {
 // encoding turns the JSON of messages into the wire format of their schemas, and notes what the user may not have meant.
 type encoding struct {
 	key, value schemaFlags
-	tombstones tombstones
-	nulled     int // lines of --records whose null has overridden another form of the value
+	topic      string // the destination
+	nulled     int    // lines of --records whose null has overridden another form of the value
 
 	mayLackSchema   bool // there is a registry, but values are published as they are typed
 	topicHasSchemas bool
@@ -218,14 +218,10 @@ func (e *encoding) declare(sh *shell.Shell, cmd *cobra.Command) {
 func (e *encoding) encode(m *trunkline.Message) (*trunkline.Message, error) {
 	e.lacksSchema = e.lacksSchema || e.mayLackSchema && e.topicHasSchemas && json.Valid(m.Value)
 	if e.key.registry == nil && e.value.registry == nil {
-		e.tombstones.note(m)
 		return m, nil
 	}
 	encoded := *m
 	err := cmp.Or(e.key.encode(&encoded, &encoded.Key), e.value.encode(&encoded, &encoded.Value))
-	if err == nil {
-		e.tombstones.note(&encoded)
-	}
 	return &encoded, err
 }
 

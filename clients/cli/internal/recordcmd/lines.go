@@ -35,10 +35,14 @@ type lineSource struct {
 	quotedTo  []byte            // the destination as a JSON string
 	corrects  bool              // a line of --records has a key, and seems to come from the destination
 	inBase64  string            // name of a header in --records that ends in base64Suffix; may be empty
+
+	ids          messageIDs
+	deduplicates bool // the newest line must be stored only if its Nats-Msg-Id is new
 }
 
 func newLineSource(in io.Reader, limit int, f *pubFlags) *lineSource {
 	s := &lineSource{m: f.common, records: f.records, delimiter: []byte(f.delimiter), crlf: f.crlf, encoding: &f.encoding}
+	s.ids = newMessageIDs(f.encoding.topic)
 	s.lines = lines.NewReader(in, limit)
 	if f.records {
 		s.lines = lines.NewJSONReader(in, limit)
@@ -82,6 +86,7 @@ func (s *lineSource) parse() (*trunkline.Message, int, error) {
 		if err != nil {
 			return nil, number, &lines.Error{Err: err}
 		}
+		s.deduplicates = s.ids.deduplicates(text, &s.m)
 		s.placed = s.placed || lines.NamesPartition(text)
 		s.corrects = s.corrects || s.m.Key != nil && bytes.Contains(text, s.quotedTo) && bytes.Contains(text, []byte(`"partition"`))
 		for _, h := range s.m.Headers {
@@ -252,23 +257,49 @@ func (cs *commands) publishInput(ctx context.Context, c *trunkline.Client, to st
 	}
 	defer in.Close()
 	f.encoding.sample(ctx, c)
-	source := newLineSource(in, f.encoding.inputLimit(c.Info().MaxPayload), f)
+	d := cs.newDestination(ctx, c, f.to)
+	pieces := &pacedReader{Reader: in, pause: func() {}}
+	source := newLineSource(pieces, f.encoding.inputLimit(c.Info().MaxPayload), f)
 	source.quotedTo = fmt.Appendf(nil, "%q", to)
 	if f.atomic {
-		return cs.publishAtomic(ctx, c, to, source)
+		defer d.noteCreation(ctx)
+		return cs.publishAtomic(ctx, c, &d.keys, source)
 	}
 	p, err := bulk.New(c, bulk.Options{Acks: trunkline.Acks(f.acks), Exact: f.records || f.encoding.addsHeaders(), Quota: cs.quota(ctx, c)})
 	if err != nil {
 		return err
 	}
 	defer p.Close()
-	by := measure.Publisher{Publish: p.Publish, Flush: p.Flush, Close: p.Close}
+	pieces.pause = func() {
+		p.Settle(ctx)
+		d.keys.isFresh = false
+	}
+	noteFirst := sync.OnceFunc(func() { d.noteCreation(ctx) }) // the input may never end
+	publish := func(ctx context.Context, to string, m *trunkline.Message, done func(trunkline.Ack, error)) error {
+		defer noteFirst()
+		if source.deduplicates {
+			return p.PublishOnce(ctx, to, m, done)
+		}
+		return p.Publish(ctx, to, m, done)
+	}
+	by := measure.Publisher{Publish: d.keys.wrap(publish, p.Flush), Flush: p.Flush, Close: p.Close}
 	err = cs.publishLines(ctx, by, to, source, f.keepGoing)
-	f.encoding.tombstones.report(ctx, cs.shell, c)
+	d.noteCreation(ctx)
 	if n := repeated.Load() + p.Repeated(); n > 0 {
 		cs.shell.Note("%d records may be in the log twice: they were sent again because their outcome was unknown", n)
 	}
 	return err
+}
+
+// pacedReader calls pause before each read, which may have to wait for input.
+type pacedReader struct {
+	io.Reader
+	pause func()
+}
+
+func (r *pacedReader) Read(p []byte) (int, error) {
+	r.pause()
+	return r.Reader.Read(p)
 }
 
 // linesPerLook is how many lines are published between two looks at whether the run was interrupted.

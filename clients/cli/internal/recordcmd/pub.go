@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/measure"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/tombstone"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
@@ -35,6 +36,7 @@ type pubFlags struct {
 	acks           string
 	later          laterFlags
 	encoding       encoding
+	to             address.Address
 	common         trunkline.Message // key, headers and null flag of every record
 }
 
@@ -55,8 +57,10 @@ func (cs *commands) pubCommand() *cobra.Command {
 			"{{.Unix}} the time in seconds, {{random 8}} a random text of 8 letters and digits.\n\n" +
 			encodeHelp +
 			"You can safely retry a record that has a Nats-Msg-Id header: the topic stores it once within its\n" +
-			"duplicate.window, and the same address is printed. This deduplication does not work with --lines, --records, --acks\n" +
-			"or a schema in a header.\n\n" +
+			"duplicate.window, and the same address is printed. This also applies to the lines of --records, except for records that\n" +
+			"were saved from the destination, and for a saved record whose id an earlier line has. These are always stored.\n\n" +
+			"In a compacted topic with several partitions, a tombstone goes to each partition that has a value of its key. To find\n" +
+			"them, the command first reads the topic, unless ADDRESS names a partition or the user may not read it.\n\n" +
 			"With --after or --at, the message is scheduled, and the server stores it when it is due. ADDRESS must be a subject of\n" +
 			"a stream that allows schedules; see trunkline schedule --help. The output names the schedule, so that you can cancel\n" +
 			"it.\n\n" +
@@ -101,6 +105,9 @@ func (cs *commands) pubCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if f.lines && bulk.MessageID(f.common.Headers) != nil {
+			return errors.New("all lines would have the same Nats-Msg-Id, so only the first would count; use --records with an id in each line")
+		}
 		to, err := shell.CheckAddress(args[0], (*address.Address).ForPublish)
 		if err != nil {
 			return err
@@ -108,7 +115,8 @@ func (cs *commands) pubCommand() *cobra.Command {
 		if err := f.later.parse(cmd, &to); err != nil {
 			return err
 		}
-		f.encoding.tombstones.to = to
+		f.to = to
+		f.encoding.topic = string(to.Topic)
 		if f.encoding.value.registry == nil && !f.records && !f.null && !f.live {
 			registry, _ := cs.shell.Registry() // a plain publish works without it
 			f.encoding.mayLackSchema = registry != nil
@@ -172,10 +180,15 @@ func (cs *commands) publishBody(ctx context.Context, c *trunkline.Client, args [
 	if f.later.isSet {
 		return cs.publishLater(ctx, c, next, f)
 	}
+	d := cs.newDestination(ctx, c, f.to)
+	defer d.noteCreation(ctx)
+	if key := d.keys.keyOf(&m); !f.template && f.encoding.key.registry == nil {
+		d.keys.index = tombstone.NewIndex(key) // all records have this key
+	}
+	by.Publish = d.keys.wrap(by.Publish, by.Flush)
 	if err := cs.publish(ctx, by, args[0], next, f.count); err != nil {
 		return err
 	}
-	f.encoding.tombstones.report(ctx, cs.shell, c)
 	cs.noteSchedule(ctx, c, args[0], &f.common)
 	return nil
 }
@@ -189,16 +202,20 @@ func (cs *commands) quota(ctx context.Context, c *trunkline.Client) int64 {
 }
 
 // publisher returns the sender for BODY and the function that closes it. PUB has no acks option and cannot
-// carry all binary headers, so these need PRODUCE.
+// carry all binary headers, so these need PRODUCE. Only PUB deduplicates.
 func (f *pubFlags) publisher(c *trunkline.Client, quota int64) (by measure.Publisher, end func(), err error) {
+	hasID := bulk.MessageID(f.common.Headers) != nil
 	if f.encoding.addsHeaders() {
+		if hasID {
+			return by, nil, shell.Usage("a record with a schema in a header cannot be deduplicated; leave Nats-Msg-Id or the schema's header out")
+		}
 		p, err := bulk.New(c, bulk.Options{Acks: trunkline.Acks(f.acks), Exact: true, Quota: quota})
 		if err != nil {
 			return by, nil, err
 		}
 		return measure.Publisher{Publish: p.Publish, Flush: p.Flush, Close: p.Close}, p.Close, nil
 	}
-	if f.acks == string(trunkline.AcksAll) {
+	if f.acks == string(trunkline.AcksAll) || hasID {
 		by = measure.ByClient(c)
 		by.Publish = bulk.Paced(c, quota)
 		return by, func() {}, nil

@@ -51,7 +51,7 @@ func (e *encoding) sample(ctx context.Context, c *trunkline.Client) {
 	defer cancel()
 	for _, depth := range []int{sampleDepth, sampleDepthMax} {
 		hasValues := false
-		for r := range readRecent(ctx, c, string(e.tombstones.to.Topic), depth, depth*samplePartitions) {
+		for r := range readRecent(ctx, c, e.topic, depth, depth*samplePartitions) {
 			whole := withSchemaHeaders(r, nil)
 			value := schema.ValueOf(&whole)
 			e.key.observe(ctx, schema.KeyOf(&whole), r.Timestamp)

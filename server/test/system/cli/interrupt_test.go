@@ -123,7 +123,7 @@ func interruptLines(t *testing.T, acks string, known bool) {
 	l := s.Dial()
 	harness.Eventually(t, "all whole lines are there", func() bool { return strings.HasPrefix(l.Ask("GET t/0@latest"), "+OK t/0@1000") })
 	out, code := p.interrupt(t)
-	if code != 130 || out != "" || !strings.HasPrefix(p.err.String(), "1000 of 1000 records acknowledged (disk), ") {
+	if code != 130 || out != "" || !strings.Contains(p.err.String(), "1000 of 1000 records acknowledged (disk), ") {
 		t.Errorf("exit code %d, %q, it says %q", code, out, p.err.String())
 	}
 }

@@ -284,20 +284,27 @@ func TestSearchesReportAConditionThatHadNothingToCompare(t *testing.T) {
 	}
 }
 
-func TestTombstoneInAnotherPartitionThanItsKeyGetsAWarning(t *testing.T) {
+func TestTombstoneReachesEachPartitionOfItsKey(t *testing.T) {
 	t.Parallel()
 	u := user{T: t, server: harness.Start(t)}
-	ok(t, u.server.Dial(), "TOPIC CREATE t partitions=2")
-	u.expect("POST /topics/t/records?key=k&partition=0 x", "200 …", "POST /topics/t/records?key=k&partition=1 x", "200 …")
-	if page := u.submit("/topics/t/publish", "key", "k", "tombstone", "on"); !strings.Contains(page, "in another partition") {
-		t.Errorf("the console shows %s", page)
+	ok(t, u.server.Dial(), "TOPIC CREATE t partitions=2 cleanup=compact")
+	store := func() {
+		u.expect("POST /topics/t/records?key=k&partition=0 x", "200 …", "POST /topics/t/records?key=k&partition=1 x", "200 …")
 	}
-	const line = ` {"key":"k","value":null}`
-	u.expect(
-		"POST /topics/t/records?records"+line, `200 …"warning":"the key …is not deleted…`,
-		"POST /topics/t/records?records&partition=0"+line, "200 …",
-		"POST /topics/t/records?records&partition=1"+line, `200 …"duplicate":false}]}`,
-	)
+	expectTombstones := func(offset int) {
+		for id := range 2 {
+			u.expect(fmt.Sprintf("GET /topics/t/records?partition=%d&from=%d", id, offset), `200 …"key":"k","value":null…`)
+		}
+	}
+	store()
+	u.submit("/topics/t/publish", "key", "k", "tombstone", "on")
+	expectTombstones(1)
+	store()
+	u.expect(`POST /topics/t/records?records {"key":"k","value":null}`, `200 …[{"topic":"t","partition":0,"offset":3,"durability":"disk","duplicate":false}]}`)
+	expectTombstones(3)
+	store()
+	u.submit("/topics/t/records/1/4/edit?tombstone", "tombstone", "on")
+	expectTombstones(5)
 }
 
 func TestDeletionOfAUserNamesItsWork(t *testing.T) {

@@ -108,7 +108,7 @@ func TestSettingsListTheDefaultsOfGroups(t *testing.T) {
 	console, defaults := harness.NewConsole(t, harness.Start(t).Client), map[string]string{"filter": ""}
 	defaults["session_timeout"] = group.KafkaSession.String() // a group shows these two only when they are set
 	defaults[group.HeartbeatSetting] = group.KafkaHeartbeat.String()
-	for _, group := range [][2]string{{"t:a", "--set share=records --set ack=explicit"}, {"t:b", "--set share=records"}, {"c", ""}} {
+	for _, group := range [][2]string{{"t:a", "--set share=records --set ack=explicit"}, {"t:b", "--set share=records --set ack=none"}, {"c", ""}} {
 		out, _ := console.Run(t, fmt.Sprintf("trunkline group create %[1]s %[2]s >/dev/null && trunkline group info %[1]s --json", group[0], group[1]))
 		var info struct{ Settings map[string]string }
 		if err := json.Unmarshal([]byte(out), &info); err != nil {

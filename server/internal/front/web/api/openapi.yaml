@@ -627,7 +627,6 @@ components:
         offset: {type: integer, format: int64}
         durability: {type: string, example: disk}
         duplicate: {type: boolean, description: An earlier record has the same id. The offset is that of the earlier record.}
-        warning: {type: string, description: The record is a tombstone that may have missed the partition of its key.}
     Receipts:
       type: object
       description: The outcomes in the order of the lines. After a failure, the status is that of error, and later lines may not have been sent.

@@ -140,8 +140,6 @@ var results = map[string]string{
 	"empty-some":      "The readable partitions were emptied. The other partitions still have their records.",
 	"empty":           "The records were deleted.", "delete-group": "The group was deleted.", "abort": "The transaction was aborted.",
 	"cancel": "The schedule was cancelled.", "put": "The value was stored.", "delete-key": "The key was deleted.",
-	"publish-other-partition": "The record was stored. The key seems to have records in another partition, which this tombstone does not " +
-		"delete. Search for the key, and select Publish a tombstone on its record.",
 	"publish-other-key": "The record was stored. Your application may write other bytes for the same key, because serializers and " +
 		"schemas differ. To replace or delete a record, edit that record, and leave its key and the key's schema unchanged.",
 }

@@ -78,7 +78,8 @@ func (v *visit) publishDraft(t topicRow, d *recordDraft, form url.Values) *errco
 	if err := cmp.Or(badPartition, badKey, badValue, badHeaders, d.complete(&edited)); err != nil {
 		return v.show(data{"Err": err})
 	}
-	if id == nil && key.Data != nil && bytes.Equal(key.Data, d.Key) { // its producer may use another partitioner than the topic
+	searchesKey := form.Has("tombstone") && strings.Contains(t.setting("cleanup"), "compact") // the key may be in further partitions
+	if id == nil && !searchesKey && key.Data != nil && bytes.Equal(key.Data, d.Key) {         // its producer may use another partitioner than the topic
 		id = &d.Partition
 	}
 	to := records.Message{Topic: d.Topic, Partition: id}

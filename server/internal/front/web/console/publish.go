@@ -144,9 +144,6 @@ func (v *visit) finishPublish(stored records.Receipt, key records.Encoded, err *
 	if stored.Duplicate {
 		return v.finish(err, next+"?done=duplicate")
 	}
-	if stored.Warning != "" {
-		return v.finish(err, next+"?done=publish-other-partition")
-	}
 	if key.IsUncertain {
 		return v.finish(err, next+"?done=publish-other-key")
 	}

@@ -77,7 +77,7 @@ func (l *Log) prepareLine(m Message, format LineFormat) (prepared, *errcode.Erro
 	}
 	to, message, err := l.prepare(m)
 	if err != nil || format == LineIsValue {
-		return prepared{to, message}, err
+		return prepared{to: to, message: message}, err
 	}
 	if countItems(line) > lineItemsMax {
 		return prepared{}, errcode.New(errcode.TooLarge, fmt.Sprintf("its JSON has more than %d fields and elements", lineItemsMax), "send fewer headers")
@@ -87,7 +87,7 @@ func (l *Log) prepareLine(m Message, format LineFormat) (prepared, *errcode.Erro
 		return prepared{}, errcode.New(errcode.BadJSON, errcode.Clean(fmt.Sprintf("%.300s", invalid)),
 			`write lines such as {"key":"anna","value":"one tea"}, or use the parameter lines to store each as a value`)
 	}
-	return prepared{to, message}, l.setRecord(message, r)
+	return prepared{to: to, message: message}, l.setRecord(message, r)
 }
 
 // countItems returns the number of commas outside the strings of some JSON, plus one.

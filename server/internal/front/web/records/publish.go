@@ -55,8 +55,7 @@ type Receipt struct {
 	Partition  partition.ID  `json:"partition"`
 	Offset     record.Offset `json:"offset"`
 	Durability string        `json:"durability"`
-	Duplicate  bool          `json:"duplicate"`         // an earlier record has the same id, and the offset is its
-	Warning    string        `json:"warning,omitempty"` // why a tombstone may not delete its key
+	Duplicate  bool          `json:"duplicate"` // an earlier record has the same id, and the offset is its
 }
 
 // Publish stores a record as SEND does, and waits for its outcome.
@@ -70,7 +69,7 @@ func (l *Log) Publish(ctx context.Context, client *service.Client, m Message) (R
 	if err != nil {
 		return Receipt{}, err
 	}
-	only := l.publishAll(ctx, client, []prepared{{addr, msg}})[0]
+	only := l.publishAll(ctx, client, []prepared{{to: addr, message: msg}})[0]
 	return only.Receipt, only.Err
 }
 
@@ -84,7 +83,7 @@ func (l *Log) PublishRecord(ctx context.Context, client *service.Client, m Messa
 	if err := l.setRecord(msg, r); err != nil {
 		return Receipt{}, err
 	}
-	only := l.publishAll(ctx, client, []prepared{{addr, msg}})[0]
+	only := l.publishAll(ctx, client, []prepared{{to: addr, message: msg}})[0]
 	return only.Receipt, only.Err
 }
 
@@ -110,8 +109,9 @@ type Result struct {
 }
 
 type prepared struct {
-	to      address.Address
-	message *service.Message
+	to           address.Address
+	message      *service.Message
+	isRepetition bool // it is the tombstone before it, for another partition
 }
 
 // inFlight is a record that waits for its outcome.
@@ -131,6 +131,10 @@ func (f *inFlight) Resolved(o handle.Outcome) {
 // publishAll queues records in order, and waits for their outcomes. It stops at the first that is refused at once, which
 // then has the last result.
 func (l *Log) publishAll(ctx context.Context, client *service.Client, all []prepared) []Result {
+	all, err := l.spreadTombstones(ctx, client, all)
+	if err != nil {
+		return []Result{{Err: err}}
+	}
 	if l.PublishTimeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, l.PublishTimeout)
@@ -158,8 +162,7 @@ func (l *Log) publishAll(ctx context.Context, client *service.Client, all []prep
 			results[i].Err = request.NoOutcome(sent[i].partition.Address())
 		}
 	}
-	l.checkTombstones(ctx, client, all, results)
-	return results
+	return mergeRepetitions(all, results)
 }
 
 // queue reports whether a partition has accepted the record. Otherwise f is resolved.
