@@ -37,6 +37,9 @@ type Topic struct {
 	Ignored []string `json:"ignored,omitempty"`
 	// Mirror is the name of a mirror while the topic is its read-only copy.
 	Mirror string `json:"mirror,omitempty"`
+	// HasGaps means that compaction or deleted messages may have left offsets without records. A count of records that is
+	// calculated from offsets is then an upper bound.
+	HasGaps bool `json:"gaps,omitempty"`
 	// IsKept is set if the source of that copy was deleted. Patterns do not select such a topic.
 	IsKept bool `json:"kept,omitempty"`
 	// Flows describes the sources, transform and republishing of a stream for people, and names their owner to

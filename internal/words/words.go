@@ -76,3 +76,11 @@ func PartitionsOf(t *answer.Transaction) (all []string) {
 	}
 	return all
 }
+
+// Estimate marks the text of a count if the count is not exact.
+func Estimate(count string, isEstimate bool) string {
+	if isEstimate {
+		return "~" + count
+	}
+	return count
+}

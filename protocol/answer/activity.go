@@ -11,9 +11,11 @@ type Activity struct {
 
 // TopicActivity has the sums of a topic's open partitions, each counted at its leader.
 type TopicActivity struct {
-	Records int64   `json:"records"` // offsets from the start of the logs to their high watermarks
+	Records int64   `json:"records"` // below the high watermarks
 	Bytes   int64   `json:"bytes"`   // of one copy
 	Rate    float64 `json:"rate"`    // records per second in the last step of the History
+
+	IsEstimate bool `json:"estimate,omitempty"` // Records includes records that compaction has removed
 
 	WrittenRecords int64 `json:"written_records"` // since the start of the brokers
 	WrittenBytes   int64 `json:"written_bytes"`

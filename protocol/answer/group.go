@@ -27,6 +27,7 @@ type Group struct {
 	Home       string `json:"home,omitempty"`     // in a cluster: the internal partition with its positions, such as __groups/0
 
 	UnknownPartitions  int  `json:"unknown_partitions,omitempty"`   // partitions whose lag is unknown, and is missing in Lag
+	IsEstimate         bool `json:"estimate,omitempty"`             // Lag may include records that compaction has removed
 	LettersExpireEarly bool `json:"letters_expire_early,omitempty"` // the topic for dead letters has a shorter retention than a source
 
 	Damage string `json:"damage,omitempty"` // why the stored settings cannot be read; such a group can only be deleted
@@ -100,7 +101,8 @@ type Lag struct {
 	MemberList []MemberInfo   `json:"member_list,omitempty"` // only if the members share records
 	Partitions []PartitionLag `json:"partitions"`
 
-	UnknownPartitions int `json:"unknown_partitions,omitempty"` // partitions whose lag is unknown, and is missing in Lag
+	UnknownPartitions int  `json:"unknown_partitions,omitempty"` // partitions whose lag is unknown, and is missing in Lag
+	IsEstimate        bool `json:"estimate,omitempty"`           // Lag may include records that compaction has removed
 }
 
 // Unknown stands for an offset, a lag or an age that is not known.
@@ -116,9 +118,10 @@ type PartitionLag struct {
 	HighWatermark record.Offset `json:"high_watermark"`
 	Lag           int64         `json:"lag"`
 	LagSeconds    float64       `json:"lag_seconds"`
-	Skipped       int64         `json:"skipped"`           // records that were deleted before the group read them
-	Done          int64         `json:"done,omitempty"`    // records above Offset that are acknowledged, if members share records
-	Delayed       int64         `json:"delayed,omitempty"` // offsets from HighWatermark on that wait for an open transaction; not in Lag
+	Skipped       int64         `json:"skipped"`            // records that were deleted before the group read them
+	Done          int64         `json:"done,omitempty"`     // records above Offset that are acknowledged, if members share records
+	Delayed       int64         `json:"delayed,omitempty"`  // offsets from HighWatermark on that wait for an open transaction; not in Lag
+	IsEstimate    bool          `json:"estimate,omitempty"` // Lag may include records that compaction has removed
 	Error         errcode.Code  `json:"error,omitempty"`
 }
 

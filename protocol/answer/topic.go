@@ -27,6 +27,8 @@ type Topic struct {
 	Ignored    []string       `json:"ignored,omitempty"` // Kafka's configurations that lack their effect, as name=value
 	Mirror     string         `json:"mirror,omitempty"`  // set while the topic is the read-only copy of this mirror
 	IsKept     bool           `json:"kept,omitempty"`    // the source of the copy was deleted
+	// HasGaps means that compaction or deleted messages may have left offsets without records.
+	HasGaps bool `json:"gaps,omitempty"`
 	// Flows describes the sources, transform and republishing of a stream for people, and names their owner to
 	// administrators. Only TOPIC INFO sets it.
 	Flows map[string]string `json:"flows,omitempty"`

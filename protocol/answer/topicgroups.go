@@ -13,4 +13,5 @@ type TopicGroup struct {
 	Lag               int64   `json:"lag"`
 	LagSeconds        float64 `json:"lag_seconds"`                  // may be Unknown
 	UnknownPartitions int     `json:"unknown_partitions,omitempty"` // whose lag is missing in Lag
+	IsEstimate        bool    `json:"estimate,omitempty"`           // Lag may include records that compaction has removed
 }

@@ -50,7 +50,8 @@ func TestReadCommands(t *testing.T) {
 			outcome{0, `{"dry_run":true,"topic":"one","records":4,"bytes":108}` + "\n", ""}},
 
 		{"pub template", "pub one x{{.Count}} --key k{{.Count}} --count 2", "", []string{
-			oneTopic + "> HPUB one 21 23\n> NATS/1.0\n> Key: k1\n>\n> x1\n> HPUB one 21 23\n> NATS/1.0\n> Key: k2\n>\n> x2\n< +OK one/1@0 disk\n< +OK one/1@1 disk",
+			oneTopic +
+				"> HPUB one 21 23\n> NATS/1.0\n> Key: k1\n>\n> x1\n> HPUB one 21 23\n> NATS/1.0\n> Key: k2\n>\n> x2\n< +OK one/1@0 disk\n< +OK one/1@1 disk",
 		},
 			outcome{0, "one/1@0 disk\none/1@1 disk\n", ""}},
 		{"pub braces that are no template", "pub one x{{", "", []string{oneTopic + "> PUB one 3\n> x{{\n< +OK one/1@0 disk"}, outcome{0, "one/1@0 disk\n", ""}},

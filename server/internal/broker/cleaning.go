@@ -95,6 +95,9 @@ func (cl *Cleaning) Compact(ctx context.Context, t *Topic) *errcode.Error {
 	return nil
 }
 
+// HasGaps reports whether compaction or deleted messages may have left offsets without records.
+func (t *Topic) HasGaps() bool { return t.Set.UsesCompaction || t.isCleaned() }
+
 func (t *Topic) isCleaned() bool {
 	return t.Set.IsCompacted() || t.Set.IsExact() || len(t.cleanedPartitions()) > 0
 }

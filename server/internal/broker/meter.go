@@ -130,7 +130,8 @@ func (mt *Meter) Activity() answer.Activity {
 			own.Stored += stored
 			if !p.IsRemote() {
 				start, end := p.Log().LogStart(), p.ReadBound()
-				sum.Records += max(0, int64(end-start)-p.Transactions().Hidden(start, end))
+				sum.Records += p.Removed().Live(start, max(start, end))
+				sum.IsEstimate = t.Set.UsesCompaction
 				sum.Bytes = sum.Bytes + stored
 				leads = true
 			}

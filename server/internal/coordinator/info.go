@@ -72,6 +72,7 @@ func (g *Group) summaryLocked() answer.Group {
 			s.UnknownPartitions++
 		}
 		s.Lag += max(lag.Lag, 0)
+		s.IsEstimate = s.IsEstimate || lag.IsEstimate
 		s.Skipped += lag.Skipped
 	}
 	s.GivenUp = g.delivered.statusLocked().givenUp

@@ -52,6 +52,7 @@ func (g *Group) lag(ctx context.Context) (answer.Lag, *errcode.Error) {
 			lag.LagSeconds = g.env.logs.secondsWaited(ctx, parts[i], oldest, now)
 		}
 		all.Lag += lag.Lag
+		all.IsEstimate = all.IsEstimate || lag.IsEstimate
 		all.LagSeconds = max(all.LagSeconds, lag.LagSeconds)
 	}
 	lacksAge := func(p answer.PartitionLag) bool { return p.LagSeconds == answer.Unknown }
@@ -152,6 +153,7 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 		}
 	}
 	lag.Lag += max(left, 0)
+	lag.IsEstimate = left > 0 && t.Set.UsesCompaction
 	return lag, part
 }
 

@@ -67,7 +67,7 @@ func (m Monitor) Activity(ctx context.Context) (answer.Activity, *errcode.Error)
 		for name, t := range a.Topics {
 			sum := all.Topics[name]
 			all.Topics[name] = answer.TopicActivity{Records: sum.Records + t.Records, Bytes: sum.Bytes + t.Bytes, Rate: sum.Rate + t.Rate,
-				WrittenRecords: sum.WrittenRecords + t.WrittenRecords, WrittenBytes: sum.WrittenBytes + t.WrittenBytes}
+				WrittenRecords: sum.WrittenRecords + t.WrittenRecords, WrittenBytes: sum.WrittenBytes + t.WrittenBytes, IsEstimate: t.IsEstimate}
 		}
 	}
 	slices.SortFunc(all.Brokers, func(a, b answer.BrokerActivity) int { return cmp.Compare(a.ID, b.ID) })

@@ -182,7 +182,7 @@ func (s *Service) placement(t *broker.Topic, id int32) answer.Partition {
 func (s *Service) describe(t *broker.Topic, failed refreshFaults, look func(partition.ID) (*commitlog.Partition, *errcode.Error)) answer.Topic {
 	extents := failed != nil
 	d := answer.Topic{
-		Name: t.Meta.Name, ID: t.Meta.ID, Plan: t.Meta.Plan, Mirror: t.Set.Mirror, IsKept: t.Set.IsKept,
+		Name: t.Meta.Name, ID: t.Meta.ID, Plan: t.Meta.Plan, Mirror: t.Set.Mirror, IsKept: t.Set.IsKept, HasGaps: t.HasGaps(),
 		Settings: t.Set.Show(), Ignored: t.Set.Ignored(), Live: address.IsLive([]byte(t.Meta.Name), s.opt.LiveSubjects),
 	}
 	d.Settings["partitions"] = t.Meta.Partitions

@@ -60,6 +60,7 @@ func shareOf(topic string, lag answer.Lag) answer.TopicGroup {
 			g.UnknownPartitions++
 		}
 		g.Lag += max(p.Lag, 0)
+		g.IsEstimate = g.IsEstimate || p.IsEstimate
 		g.LagSeconds = max(g.LagSeconds, p.LagSeconds)
 		lacksAge = lacksAge || p.LagSeconds == answer.Unknown
 	}

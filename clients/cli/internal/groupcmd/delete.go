@@ -135,7 +135,7 @@ func (cs *commands) dryDeleteGroup(ctx context.Context, c *trunkline.Client, nam
 		err = cs.shell.PrintJSON(groupLossJSON{true, g.Name, g.Members, g.Partitions, g.Lag, g.Held})
 	} else {
 		_, err = fmt.Fprintf(cs.shell.Out, "%s would be deleted; members: %d, committed offsets that would be lost: %d, lag: %s\n",
-			name, g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions))
+			name, g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions, g.IsEstimate))
 	}
 	if g.HoldsRecords() {
 		cs.shell.Note("trunkline: an interest stream would also delete the unfinished messages that only this group needs; that needs --force")

@@ -158,7 +158,7 @@ func (cs *commands) listGroups(ctx context.Context, c *trunkline.Client, _ []str
 	w := cs.shell.Table()
 	w.Row("GROUP", "MEMBERS", "PARTITIONS", "LAG")
 	for _, g := range groups {
-		w.Row(group.Display(g.Name), strconv.Itoa(g.Members), strconv.Itoa(g.Partitions), partialLag(humanize.Comma, g.Lag, g.UnknownPartitions))
+		w.Row(group.Display(g.Name), strconv.Itoa(g.Members), strconv.Itoa(g.Partitions), partialLag(humanize.Comma, g.Lag, g.UnknownPartitions, g.IsEstimate))
 	}
 	return w.Flush()
 }
@@ -192,7 +192,7 @@ func (cs *commands) describeGroup(ctx context.Context, c *trunkline.Client, args
 		oldest = oldestOf(lag) + delayedOf(lag)
 	}
 	fmt.Fprintf(cs.shell.Out, "members: %d, partitions: %d, lag: %s%s%s\n",
-		g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions), oldest, state)
+		g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions, g.IsEstimate), oldest, state)
 	if r := g.Records; r != nil {
 		fmt.Fprintf(cs.shell.Out, "records: %d in flight, %d delayed, %d given up, at most %d lost\n", r.InFlight, r.Delayed, r.GivenUp, r.Lost)
 		if r.DeadLetterError != "" {

@@ -121,7 +121,7 @@ func (cs *commands) refreshLag(lag *trunkline.GroupLag, redraw bool) error {
 
 // summary describes the lag of a group in one line.
 func summary(lag *trunkline.GroupLag) string {
-	return group.Display(lag.Name) + ": lag " + partialLag(words.Records, lag.Lag, lag.UnknownPartitions) + oldestOf(lag) + delayedOf(lag)
+	return group.Display(lag.Name) + ": lag " + partialLag(words.Records, lag.Lag, lag.UnknownPartitions, lag.IsEstimate) + oldestOf(lag) + delayedOf(lag)
 }
 
 // delayedOf returns a clause with the records that wait for an open transaction, if there are any.
@@ -133,9 +133,11 @@ func delayedOf(lag *trunkline.GroupLag) string {
 	return "; an open transaction delays up to " + words.Records(offsets)
 }
 
-// partialLag formats a lag that may lack some partitions.
-func partialLag(format func(int64) string, lag int64, unknownPartitions int) string {
+// partialLag formats a lag that may lack some partitions, or include records that compaction has removed.
+func partialLag(format func(int64) string, lag int64, unknownPartitions int, isEstimate bool) string {
 	switch {
+	case isEstimate:
+		return words.Estimate(format(lag), true)
 	case unknownPartitions == 0:
 		return format(lag)
 	case lag == 0:
@@ -177,7 +179,7 @@ func (cs *commands) printLag(lag *trunkline.GroupLag) error {
 		}
 		records := "unknown"
 		if p.Lag >= 0 {
-			records = strconv.FormatInt(p.Lag, 10)
+			records = words.Estimate(strconv.FormatInt(p.Lag, 10), p.IsEstimate)
 		}
 		if p.Error != "" {
 			w.Row(at, member, position, string(p.Error))

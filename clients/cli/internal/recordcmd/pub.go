@@ -105,9 +105,6 @@ func (cs *commands) pubCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if f.lines && bulk.MessageID(f.common.Headers) != nil {
-			return errors.New("all lines would have the same Nats-Msg-Id, so only the first would count; use --records with an id in each line")
-		}
 		to, err := shell.CheckAddress(args[0], (*address.Address).ForPublish)
 		if err != nil {
 			return err
@@ -281,6 +278,9 @@ func (f *pubFlags) message(cmd *cobra.Command) (m trunkline.Message, err error) 
 		}
 	}
 	m.Headers, err = readHeaders(f.headers)
+	if f.lines && bulk.MessageID(m.Headers) != nil {
+		return m, errors.New("all lines would have the same Nats-Msg-Id, so only the first would count; use --records with an id in each line")
+	}
 	return m, err
 }
 

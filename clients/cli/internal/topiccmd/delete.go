@@ -58,14 +58,17 @@ func (cs *commands) removeCommand() *cobra.Command {
 
 // lossJSON is the output of --dry-run --json.
 type lossJSON struct {
-	DryRun   bool   `json:"dry_run"`
-	Topic    string `json:"topic"`
-	LogStart string `json:"log_start,omitempty"` // the first record that would be left
-	Records  int64  `json:"records"`
-	Bytes    *int64 `json:"bytes,omitempty"`
-	Unknown  int    `json:"unknown_partitions,omitempty"` // their records are not counted
-	Attached bool   `json:"attached,omitempty"`           // the uploaded records stay, and are not counted
+	DryRun     bool   `json:"dry_run"`
+	Topic      string `json:"topic"`
+	LogStart   string `json:"log_start,omitempty"` // the first record that would be left
+	Records    int64  `json:"records"`
+	Bytes      *int64 `json:"bytes,omitempty"`
+	Unknown    int    `json:"unknown_partitions,omitempty"` // their records are not counted
+	IsEstimate bool   `json:"estimate,omitempty"`           // Records may include offsets without records
+	Attached   bool   `json:"attached,omitempty"`           // the uploaded records stay, and are not counted
 }
+
+func (l *lossJSON) recordsText() string { return words.Estimate(fmt.Sprint(l.Records), l.IsEstimate) }
 
 func (cs *commands) trimTopic(ctx context.Context, c *trunkline.Client, addr address.Address, f shell.DestroyFlags) error {
 	if f.DryRun {
@@ -111,6 +114,7 @@ func (cs *commands) dryTrim(ctx context.Context, c *trunkline.Client, addr addre
 		return err
 	}
 	loss := lossJSON{DryRun: true, Topic: topic.Name, LogStart: fmt.Sprintf("%s/%d@%d", topic.Name, addr.Partition, start), Records: int64(start - part.Start)}
+	loss.IsEstimate = topic.HasGaps
 	if part.Hidden > 0 || part.Delayed > 0 {
 		loss.Records, err = countTrimmed(ctx, c, addr, part)
 		if err != nil {
@@ -120,7 +124,7 @@ func (cs *commands) dryTrim(ctx context.Context, c *trunkline.Client, addr addre
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(loss)
 	}
-	_, err = fmt.Fprintf(cs.shell.Out, "%s would be the first record; records that would be lost: %d\n", loss.LogStart, loss.Records)
+	_, err = fmt.Fprintf(cs.shell.Out, "%s would be the first record; records that would be lost: %s\n", loss.LogStart, loss.recordsText())
 	return err
 }
 
@@ -199,12 +203,12 @@ func (cs *commands) dryDelete(ctx context.Context, c *trunkline.Client, name str
 		}
 	}
 	cs.shell.NoteDelays(ctx, c, lookup.Delays(t))
-	loss := lossJSON{DryRun: true, Topic: name, Records: records, Bytes: &bytes, Unknown: unknown}
+	loss := lossJSON{DryRun: true, Topic: name, Records: records, Bytes: &bytes, Unknown: unknown, IsEstimate: t.HasGaps}
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(loss)
 	}
-	_, err = fmt.Fprintf(cs.shell.Out, "%s would be deleted; partitions: %d, records that would be lost: %d, %s\n",
-		name, len(t.Partitions), loss.Records, humanize.IBytes(uint64(bytes)))
+	_, err = fmt.Fprintf(cs.shell.Out, "%s would be deleted; partitions: %d, records that would be lost: %s, %s\n",
+		name, len(t.Partitions), loss.recordsText(), humanize.IBytes(uint64(bytes)))
 	if err == nil && unknown > 0 {
 		_, err = fmt.Fprintf(cs.shell.Out, "offline partitions, whose records would be lost too: %d\n", unknown)
 	}

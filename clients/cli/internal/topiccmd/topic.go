@@ -189,7 +189,8 @@ func (cs *commands) listTopics(ctx context.Context, c *trunkline.Client, _ []str
 			continue
 		}
 		records, size := held(&t)
-		row := []string{t.Name, strconv.Itoa(len(t.Partitions)), humanize.Comma(records), humanize.IBytes(uint64(size))}
+		count := words.Estimate(humanize.Comma(records), t.HasGaps && records > 0)
+		row := []string{t.Name, strconv.Itoa(len(t.Partitions)), count, humanize.IBytes(uint64(size))}
 		if replicated {
 			row = append(row, strconv.Itoa(lookup.CountReplicas(&t)))
 		}

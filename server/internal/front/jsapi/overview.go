@@ -122,8 +122,9 @@ type OverviewOptions struct {
 // streamTime limits the wait for one stream. Afterwards Overview waits for no other, because an outage would delay each.
 const streamTime = askTime + 500*time.Millisecond
 
-// Overview describes all streams, in the same way on every broker. It also returns an error if consumers are not
-// available, because autoscalers would take their absence for an empty backlog.
+// Overview describes all streams. As in NATS, the totals count only the replicas of this broker, because tools add them up.
+// It also returns an error if consumers are not available, because autoscalers would take their absence for an
+// empty backlog.
 func (s *API) Overview(ctx context.Context, c *service.Client, opt OverviewOptions) (o Overview, failure error) {
 	o = Overview{Now: time.Now().UTC(), Meta: s.MetaCluster(), Total: 1}
 	var all []streamDetail
@@ -149,7 +150,7 @@ func (s *API) Overview(ctx context.Context, c *service.Client, opt OverviewOptio
 		one := streamDetail{
 			Name: info.Config.Name, Created: info.Created, Cluster: info.Cluster, State: info.State, Sources: info.Sources, Consumers: consumers,
 		}
-		isLed := o.count(&one, opt.Server)
+		isLed := o.count(&one, info.Local, opt.Server)
 		if opt.Configs {
 			one.Config = &info.Config
 		}
@@ -160,7 +161,7 @@ func (s *API) Overview(ctx context.Context, c *service.Client, opt OverviewOptio
 			one.nameGroups()
 		}
 		if info.Config.Storage == "memory" {
-			inMemory += info.State.Bytes
+			inMemory += info.Local.Bytes
 		}
 		if opt.Details >= StreamDetails && (isLed || !opt.OnlyLed) {
 			s.streams.For(name).CountFewSubjects(ctx, name, &one.State)
@@ -177,12 +178,14 @@ func (s *API) Overview(ctx context.Context, c *service.Client, opt OverviewOptio
 
 // count adds a stream to the totals, and reports whether server leads it. Without a cluster, it makes server the leader,
 // because nats-surveyor has an option that selects only the leaders' numbers.
-func (o *Overview) count(one *streamDetail, server string) (isLed bool) {
+func (o *Overview) count(one *streamDetail, local streams.LocalState, server string) (isLed bool) {
 	alone := &streams.ClusterInfo{Leader: server}
-	o.Streams++
-	o.Consumers += one.State.Consumers
-	o.Messages += one.State.Messages
-	o.Bytes += one.State.Bytes
+	if local.Partitions > 0 {
+		o.Streams++
+		o.Consumers += one.State.Consumers
+	}
+	o.Messages += local.Messages
+	o.Bytes += local.Bytes
 	for i := range one.Consumers {
 		consumer := &one.Consumers[i]
 		consumer.Cluster = cmp.Or(consumer.Cluster, alone)

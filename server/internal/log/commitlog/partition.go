@@ -245,6 +245,9 @@ func (p *Partition) LimitsFailed() error {
 // IsTiered reports whether the topic has old records in a bucket, or will have them.
 func (p *Partition) IsTiered() bool { return p.cfg.isTiered() }
 
+// IsCompacted reports whether the topic keeps only the newest record of each key.
+func (p *Partition) IsCompacted() bool { return p.cfg.settings().KeyRequired }
+
 // UsesTransactions reports whether the log may have transactions. It can be true before the topic's flag arrives.
 func (p *Partition) UsesTransactions() bool { return p.txns.inUse() }
 

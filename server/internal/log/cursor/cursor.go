@@ -396,7 +396,7 @@ func SeekBelow(ctx context.Context, p *commitlog.Partition, pos address.Position
 	case address.Latest:
 		return end, nil
 	case address.LastN:
-		return p.Tiering().NthLast(ctx, p, stats.LogStart, max(stats.LogStart, end), pos.N)
+		return seekLast(ctx, p, stats.LogStart, max(stats.LogStart, end), pos.N)
 	case address.Offset:
 		if p.UsesTransactions() { // a reader can wait at a record that an open transaction delays
 			end = p.HighWatermark()

@@ -1,6 +1,7 @@
 package simtest
 
 import (
+	"encoding/json"
 	"io"
 	"net/http"
 	"regexp"
@@ -262,4 +263,22 @@ func wantPages(t *testing.T, b *testcluster.Broker, want map[string]string) {
 			t.Errorf("%s: %s\nwant %s", path, got, pattern)
 		}
 	}
+}
+
+func TestJszTotalsCountOnlyLocalReplicas(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		brokers := sim.Start(t, scenario.Options(3)).Brokers
+		js, _ := scenario.CreateStream(t, brokers[0], jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}, Replicas: 2})
+		scenario.Publish(t, js, "s.a", "1", "2", "3")
+		var streams, messages int
+		for _, b := range brokers {
+			var page struct{ Streams, Messages int }
+			scenario.Must(t, json.Unmarshal([]byte(readPage(t, b, "/jsz")), &page))
+			streams += page.Streams
+			messages += page.Messages
+		}
+		if streams != 2 || messages != 6 {
+			t.Errorf("the brokers count %d streams and %d messages for two replicas with 3 messages", streams, messages)
+		}
+	})
 }

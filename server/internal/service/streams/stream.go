@@ -50,6 +50,13 @@ type StreamInfo struct {
 	Sources []SourceInfo `json:"sources,omitempty"`
 	Cluster *ClusterInfo `json:"cluster,omitempty"`
 	Time    time.Time    `json:"ts"`
+	Local   LocalState   `json:"-"`
+}
+
+// LocalState has the sums of the partitions of which this broker has a replica.
+type LocalState struct {
+	Partitions      int
+	Messages, Bytes int64
 }
 
 // extent is the part of a partition that exists.

@@ -653,6 +653,7 @@ components:
         lag: {type: integer, format: int64}
         lag_seconds: {type: number}
         unknown_partitions: {type: integer, format: int64}
+        estimate: {type: boolean, description: The lag may include records that compaction has removed.}
     Schedules:
       type: object
       required: [schedules, waiting, stuck, dropped]
@@ -908,6 +909,7 @@ components:
         plan: {$ref: "#/components/schemas/Plan"}
         partitions: {type: array, nullable: true, items: {$ref: "#/components/schemas/Partition"}}
         live: {type: boolean}
+        gaps: {type: boolean, description: Compaction or deleted messages may have left offsets without records.}
         flows: {type: object, additionalProperties: {type: string}, description: "The sources, transform, republishing and owner of a stream."}
         ignored: {type: array, items: {type: string}}
         mirror: {type: string}
@@ -935,6 +937,7 @@ components:
         lag: {type: integer, format: int64}
         given_up: {type: integer, format: int64}
         skipped: {type: integer, format: int64}
+        estimate: {type: boolean, description: The lag may include records that compaction has removed.}
         broker: {type: integer, nullable: true}
         home: {type: string}
         damage: {type: string}
@@ -958,6 +961,7 @@ components:
         name: {type: string}
         lag: {type: integer, format: int64}
         lag_seconds: {type: number}
+        estimate: {type: boolean, description: The lag may include records that compaction has removed.}
         member_list: {type: array, nullable: true, items: {$ref: "#/components/schemas/MemberInfo"}}
         partitions: {type: array, nullable: true, items: {$ref: "#/components/schemas/PartitionLag"}}
     Moves:
@@ -1211,6 +1215,7 @@ components:
         lag: {type: integer, format: int64}
         given_up: {type: integer, format: int64}
         skipped: {type: integer, format: int64}
+        estimate: {type: boolean, description: The lag may include records that compaction has removed.}
         broker: {type: integer, nullable: true}
         home: {type: string}
     RecordsInfo:
@@ -1251,6 +1256,7 @@ components:
         lag: {type: integer, format: int64}
         lag_seconds: {type: number}
         skipped: {type: integer, format: int64}
+        estimate: {type: boolean, description: The lag may include records that compaction has removed.}
         done: {type: integer, format: int64}
         delayed: {type: integer, format: int64, description: Offsets from the high watermark on that wait for an open transaction.}
         error: {type: string}

@@ -18,6 +18,7 @@ func (v *visit) overview() *errcode.Error {
 	var sum answer.TopicActivity
 	for _, t := range topics {
 		sum.Records, sum.Bytes = sum.Records+t.Records, sum.Bytes+t.Bytes
+		sum.IsEstimate = sum.IsEstimate || t.IsEstimate
 	}
 	sortDown(topics, func(t topicRow) int64 { return t.Bytes })
 	sortDown(topics, func(t topicRow) float64 { return t.Rate })
