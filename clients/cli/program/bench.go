@@ -13,6 +13,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/bulk"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/recordcmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/measure"
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
@@ -122,6 +123,8 @@ func (a *app) benchKindCommand(kind benchKind) *cobra.Command {
 			if err := c.CreateTopic(ctx, string(to.Topic), trunkline.TopicConfig{Partitions: f.partitions}); err != nil {
 				return err
 			}
+		} else if kind.produces() {
+			defer recordcmd.WatchCreation(ctx, a.shell, c, to)()
 		}
 		return a.bench(ctx, c, to, &f, kind.job)
 	})

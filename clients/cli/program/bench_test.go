@@ -52,7 +52,7 @@ $`
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			address := scripted.Start(t, named+pubs(3)+"> PING\n"+c.answers+"\n< PONG")
+			address := scripted.Start(t, named+oneTopic+pubs(3)+"> PING\n"+c.answers+"\n< PONG")
 			got := runWith(t, t.Context(), nil, "bench", "produce", "one", "--pub", "--count", "3", "--size", "2", "-s", address)
 			if got.code != c.code || !regexp.MustCompile(c.out).MatchString(got.out) || !regexp.MustCompile(c.err).MatchString(got.err) {
 				t.Errorf("%+v", got)
@@ -77,7 +77,7 @@ func TestBenchProduceAsJSON(t *testing.T) {
 }
 
 func TestBenchProduceReportsConnectionLoss(t *testing.T) {
-	script := named + pubs(2) + "< +OK one/0@0 disk\ncut"
+	script := named + oneTopic + pubs(2) + "< +OK one/0@0 disk\ncut"
 	got := runWith(t, t.Context(), nil, "bench", "produce", "one", "--pub", "--count", "2", "--size", "2", "-s", scripted.Start(t, script))
 	if got.code != 1 || !strings.HasPrefix(got.out, "1 of 2 records acknowledged (disk)") ||
 		!strings.HasPrefix(got.err, "trunkline: record 1: connection closed before the response, outcome unknown") {
@@ -117,9 +117,13 @@ func answerByTwos(ln net.Listener, count, window int) error {
 	info, _, _ := strings.Cut(strings.TrimPrefix(strings.TrimSpace(named), "< "), "\n")
 	fmt.Fprintf(conn, "%s\r\n+OK\r\n", info)
 	in := bufio.NewReader(conn)
-	if _, err := in.ReadString('\n'); err != nil { // CONNECT
-		return err
+	for range 2 { // CONNECT and METADATA
+		if _, err := in.ReadString('\n'); err != nil {
+			return err
+		}
 	}
+	const topics = `{"topics":[{"topic":"one"}]}`
+	fmt.Fprintf(conn, "DATA %d\r\n%s\r\n", len(topics), topics)
 	for first := 0; first < count; first += window {
 		for range 2 * window { // PUB and its payload
 			if _, err := in.ReadString('\n'); err != nil {
@@ -142,7 +146,7 @@ func answerByTwos(ln net.Listener, count, window int) error {
 
 func TestBenchSubscribesToWholeTopicForKeyAddress(t *testing.T) {
 	for _, kind := range []string{"latency", "pubsub"} {
-		address := scripted.Start(t, named, named+"> SUB one 1\n< -ERR NOT_SUPPORTED 'later; wait'")
+		address := scripted.Start(t, named+oneTopic, named+"> SUB one 1\n< -ERR NOT_SUPPORTED 'later; wait'")
 		got := runWith(t, t.Context(), nil, "bench", kind, "one#k", "-s", address)
 		if got.code != 1 || got.err != taught("trunkline: subscribe to one: NOT_SUPPORTED: later", "wait") {
 			t.Errorf("%s: %+v", kind, got)

@@ -22,8 +22,8 @@ type destination struct {
 	keys      keySearch
 }
 
-func (cs *commands) newDestination(ctx context.Context, c *trunkline.Client, to address.Address) *destination {
-	d := &destination{shell: cs.shell, client: c, topic: string(to.Topic), keys: keySearch{client: c, to: to}}
+func newDestination(ctx context.Context, sh *shell.Shell, c *trunkline.Client, to address.Address) *destination {
+	d := &destination{shell: sh, client: c, topic: string(to.Topic), keys: keySearch{client: c, to: to}}
 	if address.ValidTopic(d.topic) != nil {
 		return d
 	}
@@ -64,4 +64,10 @@ func (d *destination) noteCreation(ctx context.Context) {
 		d.isMissing = false
 		d.shell.Note("trunkline: created the topic %s", d.topic)
 	}
+}
+
+// WatchCreation is for other commands that publish. The function that it returns reports a topic that was created in between.
+func WatchCreation(ctx context.Context, sh *shell.Shell, c *trunkline.Client, to address.Address) func() {
+	d := newDestination(ctx, sh, c, to)
+	return func() { d.noteCreation(ctx) }
 }

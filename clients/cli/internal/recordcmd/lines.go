@@ -257,7 +257,7 @@ func (cs *commands) publishInput(ctx context.Context, c *trunkline.Client, to st
 	}
 	defer in.Close()
 	f.encoding.sample(ctx, c)
-	d := cs.newDestination(ctx, c, f.to)
+	d := newDestination(ctx, cs.shell, c, f.to)
 	pieces := &pacedReader{Reader: in, pause: func() {}}
 	source := newLineSource(pieces, f.encoding.inputLimit(c.Info().MaxPayload), f)
 	source.quotedTo = fmt.Appendf(nil, "%q", to)

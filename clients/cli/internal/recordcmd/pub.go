@@ -177,7 +177,7 @@ func (cs *commands) publishBody(ctx context.Context, c *trunkline.Client, args [
 	if f.later.isSet {
 		return cs.publishLater(ctx, c, next, f)
 	}
-	d := cs.newDestination(ctx, c, f.to)
+	d := newDestination(ctx, cs.shell, c, f.to)
 	defer d.noteCreation(ctx)
 	if key := d.keys.keyOf(&m); !f.template && f.encoding.key.registry == nil {
 		d.keys.index = tombstone.NewIndex(key) // all records have this key

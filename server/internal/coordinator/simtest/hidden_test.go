@@ -91,8 +91,13 @@ func TestHiddenOffsetsCauseNoLagAndAreNotSkipped(t *testing.T) {
 		s.ask("TOPIC TRIM jobs/0@5", "+OK")
 		check(`"skipped":1`)
 		s.want(s.commitOffset(6), "")
-		scenario.NextJob(s.T, scenario.SubscribeJobs(s.T, s.broker), 5, 1)
-		scenario.JoinAlone(s.T, s.broker.Line(), "native", "jobs")
+		const notice = "-ERR ASYNC OFFSET_OUT_OF_RANGE '… to jobs/0@4 were deleted …'"
+		worker := scenario.SubscribeJobs(s.T, s.broker)
+		scenario.Expect(s.T, worker, notice)
+		scenario.NextJob(s.T, worker, 5, 1)
+		member := s.broker.Line()
+		scenario.Request(s.T, member, "JOIN native jobs", "+OK …")
+		scenario.Expect(s.T, member, notice)
 		check(`"skipped":1`)
 	})
 }

@@ -155,6 +155,7 @@ func TestGroupContinuesAboveDeletedRecords(t *testing.T) {
 		scenario.Request(t, l, "LEAVE g", "+OK")
 		scenario.Request(t, l, "TOPIC TRIM t/0@3", "+OK t/0@3")
 		scenario.Request(t, l, "JOIN g t", "+OK m-… …")
+		scenario.Expect(t, l, "-ERR ASYNC OFFSET_OUT_OF_RANGE 'JOIN g: t/0@0 to t/0@2 were deleted before the group read them; …'")
 		scenario.Expect(t, l, "ASSIGN g … t/0@3")
 		scenario.Request(t, l, "GROUP LAG g", "DATA …")
 		scenario.Expect(t, l, `…"offset":3,"log_start":3,"high_watermark":5,"lag":2,…"skipped":3}…`)

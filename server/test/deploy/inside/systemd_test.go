@@ -121,7 +121,7 @@ func checkRemoval(t *testing.T, install string) {
 	sh(t, install)
 	awaitSuccess(t, isReady)
 	expect(t, "systemctl is-enabled trunkline; stat -c '%U:%G %a' /var/lib/trunkline", "enabled\ntrunkline:trunkline 750")
-	expect(t, "trunkline pub notes hello", "notes/0@0 disk")
+	expect(t, "trunkline pub notes hello", "notes/0@0 disk…")
 	sh(t, "systemctl stop trunkline; find /var/lib/trunkline -mindepth 1 -delete; apt purge -y trunkline")
 	left := sh(t, "find /etc /usr /var -name '*trunkline*' -not -path '/var/log/*'; grep trunkline /etc/passwd || true")
 	if strings.TrimSpace(left) != "" {

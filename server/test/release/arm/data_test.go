@@ -42,6 +42,7 @@ func play(t *testing.T, programs string, server *harness.Server, login, session 
 }
 
 const writeFeatures = `$ printf 'two coffees\none tea\na cake\n' | trunkline pub orders --lines
+trunkline: created the topic orders
 3 of 3 records acknowledged (disk), …
 $ trunkline sub orders --group billing --count 2
 two coffees
@@ -58,6 +59,7 @@ $ for colour in red green blue; do trunkline bucket put config colour $colour; d
 …stored colour, revision 3
 $ printf 'debit\ncredit\n' | trunkline pub ledger --lines --atomic
 2 records committed, …
+trunkline: created the topic ledger
 $ echo a-password | trunkline user add root --admin --password-file /dev/stdin
 added user root
 …
