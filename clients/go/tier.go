@@ -38,10 +38,11 @@ func (c *Client) AttachTopic(ctx context.Context, source, as string) (*TieredTop
 type TakeoverOptions struct {
 	As           string // the topic's name in this cluster; empty: the same
 	DiscardLocal bool   // if a log differs from the bucket or has no leader, set the local logs of all partitions aside
+	Force        bool   // if the owner has not released the topic, accept the loss of the records that it has not uploaded
 }
 
-// TakeOverTopic attaches a topic, and lets this cluster write to it. Its former owner can upload no more. After an error,
-// repeat the call.
+// TakeOverTopic attaches a topic, and lets this cluster write to it. Its former owner can upload no more. A topic that
+// this owner has not released needs TakeoverOptions.Force. After an error, repeat the call.
 func (c *Client) TakeOverTopic(ctx context.Context, source string, o TakeoverOptions) (*TieredTopic, error) {
 	t, err := c.attach(ctx, "TAKEOVER", source, o)
 	if err != nil {
@@ -79,6 +80,9 @@ func (c *Client) attach(ctx context.Context, word, source string, o TakeoverOpti
 			return nil, err
 		}
 		text += " as=" + o.As
+	}
+	if o.Force {
+		text += " force=true"
 	}
 	if o.DiscardLocal {
 		text += " discard_local=true"

@@ -20,6 +20,7 @@ type Attach struct {
 	As           string // its name in this cluster; empty: the same
 	TakesOver    bool   // this cluster becomes its owner; otherwise it only reads
 	DiscardLocal bool   // a takeover may replace local logs that differ from the bucket
+	Force        bool   // a takeover may give up the records that the owner has not uploaded
 	DryRun       bool   // a takeover only reports its effects
 }
 
@@ -43,11 +44,13 @@ func ParseAttach(source string, takesOver bool, options []string) (Attach, *errc
 			}
 		case key == "discard_local" && takesOver:
 			r.DiscardLocal, err = parseFlag(key, value)
+		case key == "force" && takesOver:
+			r.Force, err = parseFlag(key, value)
 		case key == "dry_run" && takesOver:
 			r.DryRun, err = parseFlag(key, value)
 		default:
 			err = errcode.New(errcode.BadArgs, fmt.Sprintf("option %q is unknown", errcode.Clip(key)),
-				"there is as=<name>, and for a takeover discard_local=true and dry_run=true")
+				"there is as=<name>, and for a takeover force=true, discard_local=true and dry_run=true")
 		}
 		if err != nil {
 			return r, err
@@ -62,6 +65,7 @@ func (r *Attach) words() []string {
 		words[1] = "TAKEOVER"
 	}
 	words = appendIf(words, r.As != "", "as="+r.As)
+	words = appendIf(words, r.Force, "force=true")
 	words = appendIf(words, r.DryRun, "dry_run=true")
 	return appendIf(words, r.DiscardLocal, "discard_local=true")
 }

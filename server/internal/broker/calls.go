@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/ageclock"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
@@ -46,6 +47,8 @@ var (
 	callSaveToken = call.New[call.NoArgs, call.NoResult](call.Broker, "save_token")
 	// callSeeToken returns why the broker's configuration keeps it from reading the token of an owner, or "".
 	callSeeToken = call.New[ownerArgs, string](call.Broker, "see_token")
+	// callOrigin returns whether the asked broker's data directory is a copy.
+	callOrigin = call.New[catalog.BrokerIncarnation, datadir.Origin](call.Broker, "origin")
 	// callLinks makes the asked broker read and apply the links. It returns the number of changes that it has admitted and not ended.
 	callLinks = call.New[call.NoArgs, int64](call.Broker, "links")
 	// callFollowers is Peers.Followers.
@@ -134,6 +137,9 @@ func (b *Broker) registerCalls() {
 		}),
 		callSeeToken.Handler(func(ctx context.Context, a ownerArgs) (string, error) {
 			return b.tiering.SeeToken(ctx, a.Owner), nil
+		}),
+		callOrigin.Handler(func(_ context.Context, asking catalog.BrokerIncarnation) (datadir.Origin, error) {
+			return b.originFor(asking), nil
 		}),
 		callLinks.Handler(func(ctx context.Context, _ call.NoArgs) (int64, error) { return b.links.reload(ctx) }),
 		callFollowers.Handler(func(ctx context.Context, id catalog.PartID) (map[int32]replica.FollowerStatus, error) {

@@ -30,6 +30,7 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callSyncTier, tiercatalog.SyncArgs{TopicID: "t", Partition: 1, Tier: tiercatalog.AttachedTo("i")},
 		`{"name":"sync_tier","topic":"","topic_id":"t","partition":1,"tier":{"id":"i","attached":true}}`)
 	calltest.Command(t, callFollowers, catalog.PartID{TopicID: "t"}, `{"name":"followers","topic":"","topic_id":"t","partition":0}`)
+	calltest.Command(t, callOrigin, catalog.BrokerIncarnation{Broker: 1, Incarnation: 2}, `{"name":"origin","topic":"","broker":1,"incarnation":2}`)
 	calltest.Command(t, callLinks, call.NoArgs{}, `{"name":"links","topic":""}`)
 	calltest.Command(t, callClock, call.NoArgs{}, `{"name":"clock","topic":""}`)
 	calltest.Command(t, callHealth, call.NoArgs{}, `{"name":"health","topic":""}`)

@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"iter"
+	"maps"
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
@@ -12,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 )
 
@@ -30,7 +32,7 @@ func (b *Broker) newTiering() *tiercatalog.Tiering {
 	return tiercatalog.New(tiercatalog.Options{
 		StoreOptions: b.opt.Tier, Topics: tierTopics{b.topics}, Cluster: tierPeers{b.peers}, Calls: tierPeers{b.peers},
 		Levels: b.levels, Metadata: b.metadata.connect, ClusterID: func() string { return b.Data().ClusterID },
-		Disk: b.Data().LogDisk, Budget: b.opt.Budget, Clock: b.opt.Clock, Logger: b.log,
+		Directory: b.Data().ReadOriginMark(), Disk: b.Data().LogDisk, Budget: b.opt.Budget, Clock: b.opt.Clock, Logger: b.log,
 	})
 }
 
@@ -144,6 +146,24 @@ func (ps tierPeers) SaveToken(ctx context.Context) int {
 
 func (ps tierPeers) SeeToken(ctx context.Context, owner string) map[int32]string {
 	return askOthers(ctx, ps.Peers, callSeeToken, ownerArgs{owner})
+}
+
+func (ps tierPeers) Origins(ctx context.Context) []datadir.Origin {
+	if !ps.inCluster() {
+		return nil
+	}
+	return slices.Collect(maps.Values(askOthers(ctx, ps.Peers, callOrigin, ps.cluster.Self())))
+}
+
+// originFor answers callOrigin. A copy of the metadata has the addresses of the original brokers, so the asking broker may
+// belong to a copy of this cluster.
+func (b *Broker) originFor(asking catalog.BrokerIncarnation) datadir.Origin {
+	state, _ := b.peers.State()
+	isMember := slices.ContainsFunc(state.Members, func(m Member) bool { return m.ID == asking.Broker && m.Incarnation == asking.Incarnation })
+	if !isMember {
+		return datadir.Unmarked
+	}
+	return b.tiering.Origin()
 }
 
 func (ps tierPeers) Status(ctx context.Context, topic string) map[int32]map[int]answer.Tier {

@@ -13,7 +13,7 @@ func release(c *call) error { return c.command("TIER RELEASE %s", c.topic.name) 
 // takeOver names the history by its id, because earlier restores have left others with the same name.
 func takeOver(c *call) error {
 	c.topic.repeatable = nil
-	if err := c.command("TIER TAKEOVER %s", c.topic.tierID); err != nil {
+	if err := c.command("TIER TAKEOVER %s force=true", c.topic.tierID); err != nil {
 		return err
 	}
 	return c.command("CLUSTER CONFIRM")

@@ -83,10 +83,10 @@ func (cs *commands) takeoverCommand() *cobra.Command {
 	var o trunkline.TakeoverOptions
 	var f shell.DestroyFlags
 	cmd := &cobra.Command{
-		Use:   "takeover NAME|ID [--as NAME] [--discard-local] [--dry-run] [--yes]",
+		Use:   "takeover NAME|ID [--as NAME] [--force] [--discard-local] [--dry-run] [--yes]",
 		Short: "Make this cluster the owner of a topic in object storage", DisableFlagsInUseLine: true,
 		Long: "Make this cluster the owner of a topic in object storage. New records follow the uploaded ones. First run trunkline\n" +
-			"tier release at the former owner if you can: otherwise the records that it has not uploaded are missing here. The\n" +
+			"tier release at the former owner. If you cannot, add --force, which loses the records that it has not uploaded. The\n" +
 			"command shows what will be lost, and asks for confirmation on a terminal. After an interruption the topic is\n" +
 			"read-only; run the command again. trunkline restore then adds the groups and users of a backup.",
 		Example: "  trunkline tier takeover orders",
@@ -96,6 +96,7 @@ func (cs *commands) takeoverCommand() *cobra.Command {
 		}),
 	}
 	cmd.Flags().StringVar(&o.As, "as", "", asHelp)
+	cmd.Flags().BoolVar(&o.Force, "force", false, "take over a topic that was not released, and lose the records that its owner has not uploaded")
 	cmd.Flags().BoolVar(&o.DiscardLocal, "discard-local", false,
 		"if a log differs from object storage or has no leader, set the local logs aside and drop the committed offsets")
 	cmd.Flags().BoolVar(&f.DryRun, "dry-run", false, "show what would be lost without changing anything")

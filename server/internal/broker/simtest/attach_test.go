@@ -83,7 +83,7 @@ func TestTakeoverKeepsTheObjectsThatAnOlderManifestLacks(t *testing.T) {
 		owner.Stop()
 		bucket.Write(key, older)
 		_, b := start(t, bucket, 1)
-		expect(t, b, "TIER TAKEOVER t", `"offsets":4`, "SEND t/0 e", "t/0@4")
+		expect(t, b, "TIER TAKEOVER t force=true", `"offsets":4`, "SEND t/0 e", "t/0@4")
 		<-time.After(3 * delay)
 		wantValues(t, b, "t", 0, "a b c d e")
 	})
@@ -94,8 +94,8 @@ func TestTakeoverWithAnOlderManifestAndADamagedObjectDeletesNothing(t *testing.T
 		damaged int // the offset of the object
 		dialog  []string
 	}{
-		"in the middle": {2, []string{"TIER TAKEOVER t", `"offsets":4`, "GET t/0@2 1", "STORAGE_UNAVAILABLE", "GET t/0@3 1", "t/0@3"}},
-		"at the end":    {3, []string{"TIER TAKEOVER t", `"offsets":3`, "GET t/0@2 1", "t/0@2"}},
+		"in the middle": {2, []string{"TIER TAKEOVER t force=true", `"offsets":4`, "GET t/0@2 1", "STORAGE_UNAVAILABLE", "GET t/0@3 1", "t/0@3"}},
+		"at the end":    {3, []string{"TIER TAKEOVER t force=true", `"offsets":3`, "GET t/0@2 1", "t/0@2"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withHistory(t, func(t *testing.T, bucket *membucket.Bucket, _ *testcluster.Cluster, owner *testcluster.Broker) {
@@ -149,7 +149,7 @@ func TestTakeoverFindsDataMissingFromTheDescription(t *testing.T) {
 		owner.Kill()
 		bucket.Intercept(nil)
 		_, b := start(t, bucket, 1)
-		expect(t, b, "TIER TAKEOVER t", `"partitions":3`, "TOPIC INFO t", `"hidden":1`, "SEND t/2 e", "+OK")
+		expect(t, b, "TIER TAKEOVER t force=true", `"partitions":3`, "TOPIC INFO t", `"hidden":1`, "SEND t/2 e", "+OK")
 		wantValues(t, b, "t", 2, "c d e")
 	})
 }
@@ -158,17 +158,17 @@ func TestInterruptedTakeoverIsRepeatedAndFencesTheFormerOwner(t *testing.T) {
 	withHistory(t, func(t *testing.T, bucket *membucket.Bucket, _ *testcluster.Cluster, owner *testcluster.Broker) {
 		c, b := start(t, bucket, 3)
 		fail(bucket, errAway, func(c membucket.Call) bool { return c.Op == membucket.Put && strings.HasSuffix(c.Key, "/1/manifest") })
-		expect(t, b, "TIER TAKEOVER t", errAway.Error(), "SEND t/0 x", "read-only")
+		expect(t, b, "TIER TAKEOVER t force=true", errAway.Error(), "SEND t/0 x", "read-only")
 		bucket.Intercept(nil)
 		upload(t, owner, "t/1", "late")
 		leader := c.Broker(c.WaitInSync("t")[1].Leader)
 		leader.Kill()
 		b = c.Others(leader)[0]
-		expect(t, b, "TIER TAKEOVER t", `"state":"owned"`, "TIER TAKEOVER t", `"state":"owned"`, "TIER TAKEOVER t as=second", "TOPIC_EXISTS")
+		expect(t, b, "TIER TAKEOVER t force=true", `"state":"owned"`, "TIER TAKEOVER t force=true", `"state":"owned"`, "TIER TAKEOVER t as=second", "TOPIC_EXISTS")
 		upload(t, b, "t/1", "next")
 		wantValues(t, b, "t", 1, "late next")
 		expect(t, owner, "TIER LIST", `"state":"frozen"`, "SEND t/0 x", "takeover", "TOPIC ALTER t partitions=3 accept_reorder=true", "takeover",
-			"TOPIC DELETE t", "+OK", "TIER TAKEOVER t", `"offsets":4`)
+			"TOPIC DELETE t", "+OK", "TIER TAKEOVER t force=true", `"offsets":4`)
 		testcluster.Kill(c.Brokers...)
 		<-time.After(2 * delay)
 		wantValues(t, owner, "t", 1, "late next")
@@ -186,10 +186,10 @@ func TestListSkipsObjectsAndReportsDamageAndEqualNames(t *testing.T) {
 		if onlyID(t, b) != id || bucket.Counts().Lists > before+2 {
 			t.Errorf("%d listings", bucket.Counts().Lists-before)
 		}
-		expect(t, b, "TOPIC CREATE t tier=on", "+OK", "TIER TAKEOVER t", id, "TIER TAKEOVER "+id, "TOPIC_EXISTS", "TIER ATTACH "+id+" as=old", "attached")
+		expect(t, b, "TOPIC CREATE t tier=on", "+OK", "TIER TAKEOVER t force=true", id, "TIER TAKEOVER "+id, "TOPIC_EXISTS", "TIER ATTACH "+id+" as=old", "attached")
 		owner.Stop()
 		bucket.Write(id+"/topic.json", []byte("{"))
-		expect(t, b, "TIER LIST", "damaged", "TIER ATTACH "+id+" as=other", "damaged", "TIER TAKEOVER old", `"state":"owned"`, "TIER LIST", `"name":"old"`)
+		expect(t, b, "TIER LIST", "damaged", "TIER ATTACH "+id+" as=other", "damaged", "TIER TAKEOVER old force=true", `"state":"owned"`, "TIER LIST", `"name":"old"`)
 		bucket.Remove(id + "/1/manifest")
 		expect(t, b, "TIER ATTACH old as=other", "/1/manifest")
 	})
@@ -220,7 +220,7 @@ func TestStreamOfAClusterContinuesOnALoneServer(t *testing.T) {
 		<-time.After(settleTime)
 		testcluster.Kill(c.Brokers...)
 		_, b := start(t, bucket, 1)
-		expect(t, b, "TIER TAKEOVER S", "owned")
+		expect(t, b, "TIER TAKEOVER S force=true", "owned")
 		js, s := scenario.CreateStream(t, b, config)
 		scenario.Publish(t, js, "s.b", "new")
 		scenario.WantFetch(t, scenario.CreateConsumer(t, s, jetstream.ConsumerConfig{Durable: "c"}), "s.a=old", "s.b=new")
@@ -234,7 +234,7 @@ func TestOnlyOneOfTwoConcurrentTakeoversOwnsTheHistory(t *testing.T) {
 		var owners atomic.Int32
 		for _, b := range c.Brokers {
 			takeovers.Go(func() {
-				if b.Query(fmt.Sprint("TIER TAKEOVER t as=t", b.ID), new(any)) == nil {
+				if b.Query(fmt.Sprint("TIER TAKEOVER t force=true as=t", b.ID), new(any)) == nil {
 					owners.Add(1)
 				}
 			})
@@ -272,14 +272,14 @@ func TestFormerOwnerTakesItsTopicBackWithAnOpenTransaction(t *testing.T) {
 			})
 		}
 		_, second := start(t, bucket, 1)
-		expect(t, second, "TIER TAKEOVER t", "owned")
+		expect(t, second, "TIER TAKEOVER t force=true", "owned")
 		upload(t, second, "t/0", "b")
 		second.Stop()
 		fail(bucket, errAway, func(c membucket.Call) bool { return c.Op == membucket.Put && strings.HasSuffix(c.Key, "/manifest") })
-		expect(t, first, "TIER TAKEOVER t", errAway.Error())
+		expect(t, first, "TIER TAKEOVER t force=true", errAway.Error())
 		<-time.After(30 * time.Second) // the transaction times out while the topic is read-only
 		bucket.Intercept(nil)
-		expect(t, first, "TIER TAKEOVER t", "owned", "SEND t/0 c", "+OK", "SEND t/1 d", "+OK")
+		expect(t, first, "TIER TAKEOVER t force=true", "owned", "SEND t/0 c", "+OK", "SEND t/1 d", "+OK")
 		scenario.AwaitAnswer(t, first, "TIER LIST", `"offsets":6`)
 		wantValues(t, first, "t", 0, "a b c")
 		wantValues(t, first, "t", 1, "d")
@@ -385,7 +385,7 @@ func TestStreamThatIsTakenOverUnderAnotherNameCanBeCreatedAgain(t *testing.T) {
 		owner.Kill()
 		_, b := start(t, bucket, 1)
 		config.Name = "R"
-		for _, request := range []string{"TIER ATTACH S as=R", "TIER TAKEOVER S as=R"} {
+		for _, request := range []string{"TIER ATTACH S as=R", "TIER TAKEOVER S as=R force=true"} {
 			expect(t, b, request, `"state"`)
 			_, s := scenario.CreateStream(t, b, config)
 			if got := s.CachedInfo().Config; got.Name != "R" || got.Description != "kept" {
@@ -412,6 +412,6 @@ func TestAttachIgnoresThePartitionsOfAFailedGrowth(t *testing.T) {
 		upload(t, owner, "t/2", "c")
 		owner.Kill()
 		bucket.Intercept(nil)
-		expect(t, b, "TIER TAKEOVER t", `"partitions":4`, "TOPIC ALTER t partitions=6 accept_reorder=true", "+OK")
+		expect(t, b, "TIER TAKEOVER t force=true", `"partitions":4`, "TOPIC ALTER t partitions=6 accept_reorder=true", "+OK")
 	})
 }

@@ -15,6 +15,7 @@
 // A copy of a data directory has the same owner as the original. So the controller replaces the token regularly, first in
 // the metadata and its copies, and then in the bucket (owner.go). A cluster that finds an unknown token has lost that owner
 // for good. For a new topic or a takeover it creates another owner, so it never locks the original out of other topics.
+// A recent copy still has the current token, so a cluster also counts as a copy while all its marked directories are copies.
 //
 // # Deletions and takeovers
 //

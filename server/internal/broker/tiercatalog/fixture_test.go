@@ -68,7 +68,7 @@ func withFixture(t *testing.T, test func(f *fixture)) {
 		f := &fixture{T: t, fakeHost: h, store: membucket.New(), wait: func(d time.Duration) { <-time.After(d) }}
 		f.metadata = memstore.NewBackend().Connect(memstore.Options{Link: directLink{}})
 		f.tiering = New(Options{
-			StoreOptions: StoreOptions{Store: f.store, DeleteDelay: testDelay}, Topics: h, Cluster: h, Calls: h, Levels: h,
+			StoreOptions: StoreOptions{Store: f.store, DeleteDelay: testDelay}, Topics: h, Cluster: h, Calls: h, Levels: h, Directory: h,
 			Metadata:  func(context.Context) (metadata.Store, error) { return f.metadata, nil },
 			ClusterID: func() string { return "cluster" }, Logger: slog.New(slog.DiscardHandler),
 		})

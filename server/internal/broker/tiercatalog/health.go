@@ -82,7 +82,7 @@ func (tg *Tiering) Examine(serverFlag string, add func(kind string, failed bool,
 		slices.Sort(cases[kind])
 		add(kind, failed, slices.Compact(cases[kind]), fix)
 	}
-	takeover := "if this cluster is to continue the topic, stop any other that writes it, and run trunkline tier takeover NAME" + serverFlag
+	takeover := "if this cluster is to continue the topic, stop any other that writes it, and run trunkline tier takeover NAME --force" + serverFlag
 	report(problemTierUnset, true, "give it the tier.* options with which the topic was uploaded, and restart it")
 	report(problemTierOwner, true, "check tier.url; "+takeover)
 	report(problemTierConflict, true, "save the records that are only here with the named command; "+takeover+

@@ -41,6 +41,7 @@ type Options struct {
 	Levels    Levels
 	Metadata  func(ctx context.Context) (metadata.Store, error)
 	ClusterID func() string
+	Directory Directory
 	Disk      func() (free, size int64) // see tier.Options
 	Budget    *budget.Budget            // may be nil
 	Clock     *ageclock.Clock           // may be nil
@@ -67,12 +68,20 @@ type Cluster interface {
 	SaveCopy(ctx context.Context) error
 }
 
+// Directory is this broker's datadir.OriginMark.
+type Directory interface {
+	Origin() datadir.Origin
+	MarkOriginal() error
+}
+
 // Calls reaches the other brokers. Except for Sync, each call goes to all of them, and ignores those that answer late.
 type Calls interface {
 	// SaveToken calls Tiering.SaveToken, and returns the number of brokers at which it has succeeded.
 	SaveToken(ctx context.Context) int
 	// SeeToken returns the results of Tiering.SeeToken by broker.
 	SeeToken(ctx context.Context, owner string) map[int32]string
+	// Origins returns the results of Tiering.Origin.
+	Origins(ctx context.Context) []datadir.Origin
 	// Status returns the results of Tiering.OwnStatus by broker.
 	Status(ctx context.Context, topic string) map[int32]map[int]answer.Tier
 	// ReportTightDisk calls Tiering.NoteTightDisk.

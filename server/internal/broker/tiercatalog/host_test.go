@@ -15,19 +15,21 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // fakeHost implements the interfaces of host.go for broker 1 and at most one topic.
 type fakeHost struct {
-	exists bool
-	meta   catalog.Topic
-	set    setting.Topic
-	extent Extent         // of each partition
-	fault  *errcode.Error // of each partition
-	led    []LeaderLog
-	check  func(*Served, *setting.Topic, *Change) *errcode.Error
+	origins [3]datadir.Origin // of this broker's directory, and of the others
+	exists  bool
+	meta    catalog.Topic
+	set     setting.Topic
+	extent  Extent         // of each partition
+	fault   *errcode.Error // of each partition
+	led     []LeaderLog
+	check   func(*Served, *setting.Topic, *Change) *errcode.Error
 
 	level                int
 	isFollower, isPaused bool
@@ -80,6 +82,14 @@ func (h *fakeHost) Partition(partition.ID) (*commitlog.Partition, *errcode.Error
 
 func (h *fakeHost) SeeToken(context.Context, string) map[int32]string {
 	return map[int32]string{2: h.complaint}
+}
+
+func (h *fakeHost) Origins(context.Context) []datadir.Origin { return h.origins[1:] }
+func (h *fakeHost) Origin() datadir.Origin                   { return h.origins[0] }
+
+func (h *fakeHost) MarkOriginal() error {
+	h.origins[0] = datadir.Original
+	return nil
 }
 
 func (h *fakeHost) Status(context.Context, string) map[int32]map[int]answer.Tier {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -22,6 +23,9 @@ import (
 var (
 	ErrLost    = errors.New("this cluster has lost its ownership in object storage, as a restored or copied data directory does")
 	ErrNoToken = errors.New("object storage lacks the token of this cluster, so tier.url may name a different location than before or than at other brokers")
+
+	// errCopied can end without a takeover, when a broker with its original directory starts.
+	errCopied = fmt.Errorf("%w", ErrLost)
 )
 
 // OwnerOptions configure an Owner.
@@ -34,6 +38,10 @@ type OwnerOptions struct {
 	SaveCopies func(ctx context.Context) error
 	// CheckBrokers returns an error if another broker cannot read the token of an owner.
 	CheckBrokers func(ctx context.Context, owner string) error
+	Directory    Directory
+	// Origins returns the origins of the other brokers' directories.
+	Origins func(ctx context.Context) []datadir.Origin
+	Logger  *slog.Logger
 }
 
 // Owner decides whether this cluster may change the bucket. It is safe for concurrent use.
@@ -131,7 +139,7 @@ func (w *Owner) Owns(ctx context.Context, owner string, fresh bool) error {
 		return err
 	}
 	v := w.last.Load()
-	isCertain := v.err == nil || errors.Is(v.err, ErrLost)
+	isCertain := v.err == nil || errors.Is(v.err, ErrLost) && !errors.Is(v.err, errCopied)
 	if v.owner == owner && isCertain && time.Since(v.began) < min(w.Period(), verdictAgeMax) {
 		return v.err
 	}
@@ -175,6 +183,9 @@ func (w *Owner) check(ctx context.Context, owner string) (token, error) {
 	}
 	v := &verdict{owner: owner, number: w.checks.Add(1), began: time.Now()}
 	v.token, v.err = w.compare(ctx, owner)
+	if v.err == nil {
+		v.err = w.checkDirectory(ctx)
+	}
 	if ctx.Err() == nil {
 		w.last.Store(v)
 	}
@@ -198,6 +209,31 @@ func (w *Owner) compare(ctx context.Context, owner string) (token, error) {
 		if err != nil {
 			return t, err
 		}
+	}
+}
+
+// checkDirectory refuses a copy of the cluster that still has the current token. A copied directory that works together with
+// an original directory was only moved, and becomes an original.
+func (w *Owner) checkDirectory(ctx context.Context) error {
+	own := w.opt.Directory.Origin()
+	if own == datadir.Original {
+		return nil
+	}
+	all := append(w.opt.Origins(ctx), own)
+	if slices.Contains(all, datadir.Copied) && !slices.Contains(all, datadir.Original) {
+		return errCopied
+	}
+	if ctx.Err() != nil { // the answers may be incomplete
+		return ctx.Err()
+	}
+	w.markOriginal()
+	return nil
+}
+
+// markOriginal does not fail, because a full disk needs its uploads and evictions.
+func (w *Owner) markOriginal() {
+	if err := w.opt.Directory.MarkOriginal(); err != nil {
+		w.opt.Logger.Warn("the data directory is not marked as the owner of its tiered topics; will retry at the next start", "err", err)
 	}
 }
 
@@ -274,6 +310,9 @@ func (w *Owner) create(ctx context.Context, replaced metadata.Version) (string, 
 	err := w.opt.CheckBrokers(ctx, next.ID)
 	if err == nil {
 		err = w.withMetadata(ctx, next.Write)
+		if err == nil { // the original cluster does not know this owner
+			w.markOriginal()
+		}
 		if !isConflict(err) {
 			return next.ID, err
 		}

@@ -5,6 +5,8 @@ import (
 	"io"
 	"testing"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
 func TestOwnsNeedsKnownTokenInBucket(t *testing.T) {
@@ -97,6 +99,28 @@ func TestEnsureReplacesOnlyLostOrUnusedOwner(t *testing.T) {
 			stored, err := f.owner.Load(f.Context())
 			f.must(err)
 			equal(f, "is replaced", stored.ID != "us", row.isReplaced)
+		})
+	}
+}
+
+func TestCopiedDirectoryOwnsNothingWithoutAnOriginalBroker(t *testing.T) {
+	for name, row := range map[string]struct {
+		origins [3]datadir.Origin
+		want    error
+	}{
+		"first start":           {[3]datadir.Origin{}, nil},
+		"copy":                  {[3]datadir.Origin{datadir.Copied}, ErrLost},
+		"copied cluster":        {[3]datadir.Origin{datadir.Copied, datadir.Copied, datadir.Copied}, ErrLost},
+		"new broker of a copy":  {[3]datadir.Origin{datadir.Unmarked, datadir.Copied}, ErrLost},
+		"one directory of many": {[3]datadir.Origin{datadir.Copied, datadir.Copied, datadir.Original}, nil},
+	} {
+		runRow(t, name, func(f *fixture) {
+			f.origins = row.origins
+			f.wantError(f.owner.Owns(f.Context(), "us", false), row.want)
+			f.wantError(f.owner.ChangeToken(f.Context()), row.want)
+			equal(f, "is marked", f.Origin() == datadir.Original, row.want == nil)
+			f.origins[1] = datadir.Original
+			f.must(f.owner.Owns(f.Context(), "us", false))
 		})
 	}
 }

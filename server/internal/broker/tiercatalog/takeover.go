@@ -23,6 +23,11 @@ func (at *Attachments) takeOver(ctx context.Context, a *attachment, r *request.A
 	if err != nil || r.DryRun {
 		return t, err
 	}
+	if !r.Force {
+		if err := at.checkReleased(ctx, a); err != nil {
+			return nil, err
+		}
+	}
 	isReleased := slices.ContainsFunc(a.source.Parts, func(p Part) bool { return p.Released })
 	isOwned := t != nil && !plan.isForeign && t.Meta.Tier == catalog.Tier{ID: a.source.ID, Owner: a.source.Owner}
 	if isOwned && t.Meta.Closed && !isReleased { // this cancels a release without a write to the bucket, which may be full

@@ -8,7 +8,9 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim/membucket"
 )
 
@@ -20,8 +22,8 @@ func (f *fixture) takeOver(r request.Attach) error {
 }
 
 func TestTakeOverOwnsTopicOnlyIfLogsContinueBucket(t *testing.T) {
-	var plain request.Attach
-	discard := request.Attach{DiscardLocal: true}
+	plain := request.Attach{Force: true}
+	discard := request.Attach{Force: true, DiscardLocal: true}
 	for name, row := range map[string]struct {
 		prepare  step
 		request  request.Attach
@@ -30,6 +32,9 @@ func TestTakeOverOwnsTopicOnlyIfLogsContinueBucket(t *testing.T) {
 		want     error
 	}{
 		"no local topic":             {dropTopic, plain, "owned", 0, nil},
+		"not released":               {attach, request.Attach{}, "attached", 0, errcode.Of(errcode.BadArgs)},
+		"not released, no topic":     {dropTopic, request.Attach{DiscardLocal: true}, "missing", 0, errcode.Of(errcode.BadArgs)},
+		"released":                   {steps(attach, markReleased), request.Attach{}, "owned", 0, nil},
 		"attached":                   {attach, plain, "owned", 0, nil},
 		"restored copy":              {restoreCopy, plain, "owned", 0, nil},
 		"dry run":                    {attach, request.Attach{DryRun: true}, "attached", 0, nil},
@@ -78,6 +83,15 @@ func TestTakeOverOfOwnTopicMakesFewestChanges(t *testing.T) {
 	}
 }
 
+func TestInterruptedTakeOverOfReleasedTopicNeedsNoForce(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		steps(giveAway, markReleased, attach)(f)
+		f.editManifest(0, func(m *manifest.Manifest) { *m, _ = m.TakeOver("us") })
+		f.must(f.takeOver(request.Attach{}))
+		equal(f, "state", f.state(), "owned")
+	})
+}
+
 func TestTakeOverStaysAttachedIfAnotherClusterInterferes(t *testing.T) {
 	for name, row := range map[string]struct {
 		interfere step
@@ -93,7 +107,7 @@ func TestTakeOverStaysAttachedIfAnotherClusterInterferes(t *testing.T) {
 				}
 				return apply()
 			})
-			f.wantError(f.takeOver(request.Attach{}), errUnavailable)
+			f.wantError(f.takeOver(request.Attach{Force: true}), errUnavailable)
 			equal(f, "state", f.state(), "attached")
 		})
 	}
@@ -112,7 +126,7 @@ func TestTakeOverInheritsStateOfLastOwner(t *testing.T) {
 		f.set.RetentionTime = time.Minute
 		f.extent.End = 12
 		attach(f)
-		f.must(f.takeOver(request.Attach{}))
+		f.must(f.takeOver(request.Attach{Force: true}))
 		equal(f, "seal", f.meta.Seal.Key, "theirs")
 		equal(f, "partitioner", f.meta.Plan.Kind, partition.KindCRC32)
 		equal(f, "uses transactions", f.meta.Transactions, true)

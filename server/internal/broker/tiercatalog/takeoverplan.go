@@ -3,11 +3,13 @@ package tiercatalog
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
@@ -70,6 +72,26 @@ func (at *Attachments) planTakeover(ctx context.Context, t *Served, a *attachmen
 		return plan, err
 	}
 	return plan, nil
+}
+
+// checkReleased refuses to take a partition from another owner that may have more records. It accepts the partitions that
+// this cluster owns, for example after an interrupted takeover.
+func (at *Attachments) checkReleased(ctx context.Context, a *attachment) error {
+	for _, p := range a.source.Parts {
+		if p.Released {
+			continue
+		}
+		err := at.tiering.owner.Owns(ctx, p.owner, false)
+		if errors.Is(err, ErrLost) || errors.Is(err, ErrNoToken) {
+			return errcode.New(errcode.BadArgs,
+				fmt.Sprintf("the owner has not released %s, so a takeover would lose the records that it has not uploaded", a.source.Name),
+				"run trunkline tier release "+errcode.Quote(a.source.Name)+" there, or add --force (force=true) to accept that loss")
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (a *attachment) warn(format string, args ...any) {

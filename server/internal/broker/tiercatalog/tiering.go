@@ -57,7 +57,7 @@ func New(o Options) *Tiering {
 	})
 	tg.owner = NewOwner(OwnerOptions{
 		Bucket: tg.bucket, Metadata: o.Metadata, DeleteDelay: o.DeleteDelay, Cluster: o.ClusterID,
-		SaveCopies: tg.saveCopies, CheckBrokers: tg.checkBrokers,
+		SaveCopies: tg.saveCopies, CheckBrokers: tg.checkBrokers, Directory: o.Directory, Origins: o.Calls.Origins, Logger: o.Logger,
 	})
 	tg.starts.Owner = tg.owner
 	return tg
@@ -97,6 +97,9 @@ func (tg *Tiering) SaveToken(ctx context.Context) error {
 	_, err := tg.owner.Load(ctx)
 	return cmp.Or(err, tg.cluster.SaveCopy(ctx))
 }
+
+// Origin reports whether this broker's data directory is a copy.
+func (tg *Tiering) Origin() datadir.Origin { return tg.opt.Directory.Origin() }
 
 var errOtherBroker = errors.New("not all brokers can use it")
 

@@ -491,7 +491,7 @@ func TestColdStreamIsSearchedInAFreshCluster(t *testing.T) {
 		for _, b := range c.Brokers {
 			wantRare(t, b, "a", "b")
 		}
-		scenario.Must(t, c.Brokers[0].Query("TIER TAKEOVER t", new(any)))
+		scenario.Must(t, c.Brokers[0].Query("TIER TAKEOVER t force=true", new(any)))
 		js, _ = streamAt(t, c.Brokers[0])
 		_, err := js.Publish(t.Context(), "s.rare", []byte("c"), jetstream.WithExpectLastSequencePerSubject(2))
 		scenario.Must(t, err)
@@ -511,7 +511,7 @@ func TestColdTransactionsNeedNoMarkersAfterATakeover(t *testing.T) {
 		two.end(true)
 		<-time.After(10 * time.Second)
 		c = c.successor()
-		scenario.Must(t, c.Brokers[0].Query("TIER TAKEOVER t", new(any)))
+		scenario.Must(t, c.Brokers[0].Query("TIER TAKEOVER t force=true", new(any)))
 		newStepwise(t, c.Cluster, "one").send("b").end(true)
 		wantReadable(t, 4, "a b", c.Brokers...)
 		if got, want := kafkaView(t, c.Cluster, 1, 0), "2 records, aborted [0], stable 4 of 4, latest 4"; got != want {

@@ -37,7 +37,7 @@ func TestColdReaderContinuesAfterATakeover(t *testing.T) {
 		defer slow.Release()
 		wantNext(t, &slow, "a")
 
-		scenario.Must(t, c.Brokers[0].Query("TIER TAKEOVER t", new(any)))
+		scenario.Must(t, c.Brokers[0].Query("TIER TAKEOVER t force=true", new(any)))
 		scenario.Ask(t, c.leader(), "SEND t b", "+OK")
 		c.evict()
 		wantNext(t, &slow, "b")

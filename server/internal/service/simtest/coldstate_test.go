@@ -123,7 +123,7 @@ func TestColdEpochsEndWhereTheLocalOnesDid(t *testing.T) {
 		wantEnds(1, 2, 3)
 		c.evict()
 		c = c.successor()
-		scenario.Must(t, c.Brokers[0].Query("TIER TAKEOVER t", new(any)))
+		scenario.Must(t, c.Brokers[0].Query("TIER TAKEOVER t force=true", new(any)))
 		wantEnds(3, 3, 3)
 	})
 }

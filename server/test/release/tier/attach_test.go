@@ -27,7 +27,7 @@ func testTakeover(t *testing.T, service *s3server.Server) {
 		scenario.AwaitAnswer(t, fresh, "TIER ATTACH "+name, `"offsets":110`)
 	}
 	owner.Term()
-	scenario.Ask(t, fresh, "TIER TAKEOVER a", "DATA")
+	scenario.Ask(t, fresh, "TIER TAKEOVER a force=true", "DATA")
 	scenario.Ask(t, fresh, "SEND a/109 y", "+OK a/109@1")
 }
 

@@ -95,7 +95,7 @@ func testLongHistory(t *testing.T, service *s3server.Server) {
 		runCLI(t, fresh, "tier attach history", "history")
 		runCLI(t, fresh, "topic info history", "read-only")
 		scenario.Ask(t, fresh, "SEND history more", "-ERR NOT_SUPPORTED")
-		runCLI(t, fresh, "tier takeover history --yes", "history")
+		runCLI(t, fresh, "tier takeover history --force --yes", "history")
 		h.readText(t, fresh)
 		scenario.Ask(t, fresh, "SEND history more", fmt.Sprintf("+OK history/0@%d ", historyRecords))
 	})

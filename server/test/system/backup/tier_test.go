@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -120,7 +121,7 @@ func TestBackupAndBucketCombineInEitherOrder(t *testing.T) {
 				if first == "takeover" {
 					s.follow("takeover.md", "Recover after a disaster", ".")
 				} else {
-					s.run("trunkline restore nightly -s $NEW && trunkline tier takeover orders -s $NEW", 0, "restored as a copy", "may be missing")
+					s.run("trunkline restore nightly -s $NEW && trunkline tier takeover orders --force -s $NEW", 0, "restored as a copy", "may be missing")
 				}
 				s.next.publish(21, 21)
 				s.run("trunkline restore nightly -s $NEW", 0)
@@ -137,7 +138,7 @@ func TestRestoredGroupGetsTheRecordsThatHaveReusedItsOffsets(t *testing.T) {
 	s := startTiered(t)
 	s.publish(11, 15)
 	s.wantNumbers("orders --group g", 1, 15)
-	s.run("trunkline backup nightly && trunkline tier takeover orders -s $NEW", 0)
+	s.run("trunkline backup nightly && trunkline tier takeover orders --force -s $NEW", 0)
 	s.next.publish(101, 110)
 	s.run("trunkline restore nightly -s $NEW", 0, "will lack the backup's offsets 10 to 14")
 	s.next.wantNumbers("orders --group g", 101, 110)
@@ -171,7 +172,7 @@ func TestAdviceForACopyThatHasEvictedItsNewestRecordsLosesNothing(t *testing.T) 
 	s.next.evict()
 	advice := s.next.run("! trunkline tier takeover orders", 0, "and then the restore again")
 	for _, command := range regexp.MustCompile(`trunkline (topic rm|tier takeover) \w+`).FindAllString(advice, -1) {
-		s.next.run(command, 0)
+		s.next.run(strings.Replace(command, "takeover", "takeover --force", 1), 0)
 	}
 	s.run("trunkline restore nightly -s $NEW", 0)
 	s.next.wantNumbers("orders@earliest", 1, 15)
@@ -181,7 +182,7 @@ func TestTakingATopicBackByTheManualKeepsTheRecordsOfBothOwners(t *testing.T) {
 	s := startTiered(t)
 	s.publish(11, 60)
 	s.wantNumbers("orders --group billing", 1, 60)
-	s.next.run("trunkline tier takeover orders", 0)
+	s.next.run("trunkline tier takeover orders --force", 0)
 	s.next.publish(101, 101)
 	s.next.evict()
 	saving := regexp.MustCompile(`trunkline get [^,)]+`)
@@ -191,7 +192,7 @@ func TestTakingATopicBackByTheManualKeepsTheRecordsOfBothOwners(t *testing.T) {
 		return command != ""
 	})
 	s.run("test $("+command+" | wc -l) = 50", 0)
-	command = saving.FindString(s.run("! trunkline tier takeover orders", 0))
+	command = saving.FindString(s.run("! trunkline tier takeover orders --force", 0))
 	s.run("test $("+command+" | wc -l) = 60", 0)
 	s.run("trunkline backup b", 0, "Copied 60 records")
 	s.follow("takeover.md", "Take a topic back", ".")
@@ -255,4 +256,28 @@ func TestReplacingATopicByTheManualKeepsItsOtherPartition(t *testing.T) {
 	s := connect(t, server.Client)
 	s.follow("troubleshoot.md", "Replace a topic", ".")
 	s.wantNumbers("orders/1@earliest", 1, 50)
+}
+
+func TestRecentCopyOfDataDirectoryIsFrozenUntilItsTakeover(t *testing.T) {
+	if sys.BirthTime(t.TempDir()) == 0 {
+		t.Skip("the file system reports no creation times")
+	}
+	s := startTiered(t)
+	s.server.Term()
+	copied := filepath.Join(t.TempDir(), "data")
+	s.run("cp -R "+s.server.Data+" "+copied, 0)
+	server := harness.Prepare(t, copied)
+	server.Setenv("TRUNKLINE_TIER_URL=file://" + s.bucket)
+	if err := server.Launch(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(server.Kill)
+	drill := connect(t, server.Client)
+	drill.wantNumbers("orders@earliest", 1, 10)
+	drill.run("trunkline tier ls && ! trunkline topic trim orders/0@5 && ! trunkline tier takeover orders", 0, "frozen", "nothing was deleted", "--force")
+	drill.run("trunkline tier takeover orders --force", 0)
+	server.Term()
+	server.Restart()
+	drill = connect(t, server.Client)
+	drill.run("trunkline topic trim orders/0@5 && trunkline tier ls", 0, "owned")
 }

@@ -284,7 +284,7 @@ func TestBridgesContinueAfterATakeover(t *testing.T) {
 
 	h.configure("import: [{subject: unused, to: unused}]")
 	h.trunkline = harness.StartIn(t, env, "-c", h.file)
-	t.Log(h.cli(t, "tier takeover t"))
+	t.Log(h.cli(t, "tier takeover t --force"))
 	h.trunkline.Term()
 	h.configure(flows)
 	h.trunkline.Restart()

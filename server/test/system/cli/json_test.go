@@ -119,7 +119,7 @@ func jsonCases() []jsonCase {
 			`until trunkline tier ls -s "$TIERED" | grep -q old; do :; done; trunkline tier ls -s "$TIERED"`},
 		{"tier attach", `tier attach old --as older -s "$TIERED"`},
 		{"tier release", `tier release old -s "$TIERED" 2> /dev/null`},
-		{"tier takeover", `tier takeover old -s "$TIERED"`},
+		{"tier takeover", `tier takeover old --force -s "$TIERED"`},
 		{"mirror ls", `mirror ls -s "$MIRRORING"`},
 		{"mirror info", `mirror info old -s "$MIRRORING"`},
 		{"mirror promote", `mirror promote old --force -s "$MIRRORING"`},

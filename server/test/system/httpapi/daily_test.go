@@ -176,7 +176,8 @@ func TestRestoreAttachAndTakeOverATieredTopic(t *testing.T) {
 		"POST /tier/t/attach?as=", refusal(400, "BAD_NAME"),
 		"POST /tier/t/attach?as=old", `200 …"state":"attached","topic":"old",…}`,
 		"GET /topics/old/records?limit=1", `200 …"value":"10001"…`,
-		"POST /tier/t/takeover?discard_local", `200 …"state":"owned","topic":"old",…may be missing…}`,
+		"POST /tier/t/takeover", `400 …has not released…force=true…`,
+		"POST /tier/t/takeover?force=true&discard_local", `200 …"state":"owned","topic":"old",…may be missing…}`,
 		"POST /topics/old/records x", `200 …"offset":30000,…`,
 	)
 }

@@ -104,6 +104,7 @@ func attach(takesOver bool) func(*call) *errcode.Error {
 		if err != nil {
 			return err
 		}
+		r.Force = c.flag("force")
 		r.DiscardLocal = c.flag("discard_local")
 		r.DryRun = c.flag("dry_run")
 		return c.run(r)

@@ -70,7 +70,7 @@ var routes = []route{
 
 	{"GET", "/v1/tier", "", false, always(request.ListTiered{})},
 	{"POST", "/v1/tier/{source}/attach", "as", false, attach(false)},
-	{"POST", "/v1/tier/{source}/takeover", "as discard_local dry_run", false, attach(true)},
+	{"POST", "/v1/tier/{source}/takeover", "as force discard_local dry_run", false, attach(true)},
 	{"POST", "/v1/tier/{source}/release", "", false, releaseTopic},
 
 	{"GET", "/v1/mirrors", "", false, always(request.ListMirrors{})},

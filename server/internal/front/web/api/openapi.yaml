@@ -392,6 +392,7 @@ paths:
       summary: Make this cluster the owner of a topic in object storage
       parameters:
         - {name: as, in: query, schema: {type: string}, description: The name of the topic in this cluster.}
+        - {name: force, in: query, schema: {type: boolean}, description: Accept the loss of the newest records if the owner has not released the topic.}
         - {name: discard_local, in: query, schema: {type: boolean}, description: Set the local logs aside if they differ from object storage.}
         - {name: dry_run, in: query, schema: {type: boolean}, description: Only report the effects.}
       responses:

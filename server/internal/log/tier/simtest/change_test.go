@@ -194,7 +194,7 @@ func TestTakeoverResumesUploadsAfterTheEpochsHaveFallen(t *testing.T) {
 		c.bucket.Write(c.manifestKey(), m.Encode())
 		c.publish(b, 10)
 		scenario.AwaitAnswer(t, b, "TOPIC INFO t", "a later leader")
-		scenario.Must(t, b.Query("TIER TAKEOVER t", new(any)))
+		scenario.Must(t, b.Query("TIER TAKEOVER t force=true", new(any)))
 		c.awaitEvicted(c.Brokers...)
 		c.wantFrom(0)
 	})

@@ -215,7 +215,7 @@ func TestOlderManifestWithoutTheFirstOrLastObjectsIsAnError(t *testing.T) {
 					c.bucket.Write(c.manifestKey(), older.Encode())
 					c.StartAll()
 					if event == takeover {
-						scenario.AwaitAnswer(t, b, "TIER TAKEOVER t", "owned")
+						scenario.AwaitAnswer(t, b, "TIER TAKEOVER t force=true", "owned")
 					}
 					pause(deleteDelay)
 					c.wantUnreadable(b, 0, "lists none")
