@@ -82,7 +82,6 @@ func goClient(w *world) {
 	w.must(err)
 
 	w.acl("ADD", u, "consume group:go.orders:q")
-	w.do("GROUP CREATE go.orders:q share=records ack=none start=latest")
 	worker, err := reader.NewQueueConsumer(w.patient(), "go.orders:q")
 	w.must(err)
 	defer func() { _ = worker.Close() }()

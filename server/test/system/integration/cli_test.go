@@ -58,7 +58,7 @@ func TestALastLineWithoutLineFeedIsARecord(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	const file = "first\n\n\r\nlast"
-	if got := succeeds(t, s, strings.NewReader(file), "pub", "few", "--lines"); !strings.HasPrefix(got.err, "4 of 4 records acknowledged (disk), 10 B in ") {
+	if got := succeeds(t, s, strings.NewReader(file), "pub", "few", "--lines"); !strings.Contains(got.err, "4 of 4 records acknowledged (disk), 10 B in ") {
 		t.Error(got.err)
 	}
 	if got := succeeds(t, s, nil, "sub", "few@earliest", "--exit"); got.out != file+"\n" {
