@@ -170,8 +170,8 @@ func (s *Set) Decide(user string, action Action, on Resource) Decision {
 	n := needOf(action, on.Kind)
 	d := s.decide(u, n, on)
 	if d.Allowed && on.Kind == "topic" && action.own() == Consume {
-		if denial := s.subjectDenial(u, n, on.Name, s.recorded); denial != nil {
-			return Decision{Rule: denial}
+		if refusal, isRefused := s.subjectsRefusal(u, n, on.Name); isRefused {
+			return refusal
 		}
 	}
 	if d.Rule == nil && n.onCluster != "" {
@@ -288,8 +288,8 @@ func (s *Set) Refusal(user string, action Action, on Resource) *errcode.Error {
 	what := fmt.Sprintf("user %s lacks the permission %s on %.256s", user, action, on)
 	switch {
 	case d.Rule != nil && on.Kind == "topic" && !d.Rule.reaches(on):
-		return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("a rule denies %.256s, which that topic records; "+
-			"an administrator removes that rule, or records the subject in another topic", d.Rule.On))
+		return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("a rule denies %.256s, whose messages that topic may have; "+
+			"an administrator removes that rule, or deletes these messages and then narrows the topic to other subjects", d.Rule.On))
 	case d.Rule != nil:
 		return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("a rule denies it, which trunkline acl ls %s shows", errcode.Quote(user)))
 	case d.Reason != noRule:

@@ -27,7 +27,7 @@ type Set struct {
 	admins       int   // those that can log in
 	restricted   int   // users with deny rules of their own
 
-	recorded func(pattern string) []string // see WithSubjects; may be nil
+	topics Topics // see WithSubjects; may be nil
 }
 
 // NewSet returns a set. The users must not be changed afterwards.

@@ -1,15 +1,27 @@
 package access
 
-import "slices"
+import (
+	"fmt"
+	"slices"
 
-// WithSubjects returns the same users in a set that applies the denial of a subject to the topics that record it.
-// recorded returns the subjects of the topics whose names match a pattern.
-func (s *Set) WithSubjects(recorded func(pattern string) []string) *Set {
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// Topics has the subjects of the topics whose names match a pattern.
+type Topics interface {
+	// RecordedSubjects returns patterns for all subjects that their records may have.
+	RecordedSubjects(pattern string) []string
+	// DeclaredSubjects returns the patterns that the user with a reference has made them record.
+	DeclaredSubjects(reference, pattern string) []string
+}
+
+// WithSubjects returns the same users in a set that applies the permissions for subjects to the topics that have them.
+func (s *Set) WithSubjects(topics Topics) *Set {
 	if s == nil {
 		return nil
 	}
 	next := *s
-	next.recorded = recorded
+	next.topics = topics
 	return &next
 }
 
@@ -26,9 +38,9 @@ func (s *Set) DeniedAny(subjects []string) (names []string) {
 	if s.IsEmpty() || s.restricted == 0 && !s.everybody.hasDenial() {
 		return nil
 	}
-	lookup := func(string) []string { return subjects }
+	lookup := func() []string { return subjects }
 	for _, u := range s.Users() {
-		if s.subjectDenial(u, needOf(Consume, "topic"), "", lookup) != nil {
+		if s.subjectDenial(u, needOf(Consume, "topic"), lookup) != nil {
 			names = append(names, u.Name)
 		}
 	}
@@ -39,9 +51,30 @@ func (u *User) hasDenial() bool {
 	return u != nil && slices.ContainsFunc(u.Rules, func(r Rule) bool { return r.Deny })
 }
 
-// subjectDenial returns a rule that denies a subject of the topics that match a pattern, or nil. Readers get all records of
-// a topic, so that rule has to deny the whole topic. Only users with deny rules cause a lookup.
-func (s *Set) subjectDenial(u *User, n need, pattern string, recorded func(pattern string) []string) *Rule {
+// subjectsRefusal returns why a user may not read the topics that match a pattern, although the rules allow their names.
+// Readers get all records of a topic, so a subject that the user may not get closes the whole topic.
+func (s *Set) subjectsRefusal(u *User, n need, pattern string) (d Decision, isRefused bool) {
+	if s.topics == nil {
+		return d, false
+	}
+	d.Rule = s.subjectDenial(u, n, func() []string { return s.topics.RecordedSubjects(pattern) })
+	if d.Rule != nil {
+		return d, true
+	}
+	rulesOnly := *s
+	rulesOnly.topics = nil
+	for _, subject := range s.topics.DeclaredSubjects(u.Reference(), pattern) {
+		if !rulesOnly.Decide(u.Name, Consume, Topic(subject)).Allowed {
+			d.Reason = fmt.Sprintf("the user made that topic record %.128s, and may no longer consume it; "+
+				"an administrator allows it with: trunkline acl add %s consume %s", subject, errcode.Quote(u.Name), errcode.Quote("topic:"+subject))
+			return d, true
+		}
+	}
+	return d, false
+}
+
+// subjectDenial returns a rule that denies one of the recorded subjects, or nil. Only users with deny rules cause a lookup.
+func (s *Set) subjectDenial(u *User, n need, recorded func() []string) *Rule {
 	var denials []*Rule
 	for _, rules := range [...][]Rule{u.Rules, s.SharedRules()} {
 		for i := range rules {
@@ -50,10 +83,10 @@ func (s *Set) subjectDenial(u *User, n need, pattern string, recorded func(patte
 			}
 		}
 	}
-	if len(denials) == 0 || recorded == nil {
+	if len(denials) == 0 {
 		return nil
 	}
-	subjects := recorded(pattern)
+	subjects := recorded()
 	for _, r := range denials {
 		if slices.ContainsFunc(subjects, func(subject string) bool { return r.reaches(Topic(subject)) }) {
 			return r

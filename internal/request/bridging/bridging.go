@@ -10,13 +10,14 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// Topic is the state of all imports and exports of a topic. Its slices are replaced, and never changed.
+// Topic is the state of all imports and exports of a topic, and the origin of its records. Its slices are replaced, and never changed.
 type Topic struct {
 	Flows []Flow `json:"flows,omitempty"`
 	// Clusters are those from which the topic was restored, taken over or copied by a standby.
 	Clusters []string `json:"clusters,omitempty"`
 	// Ancestors are the topics whose offsets this topic continues, the newest last.
 	Ancestors []Ancestor `json:"ancestors,omitempty"`
+	Subjects  Subjects   `json:"subjects,omitempty"`
 }
 
 // Flow is the state of one import or one export.

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
@@ -20,7 +19,6 @@ import (
 type Alteration struct {
 	// Settings changes the settings in place, or returns why it cannot. nil: no change.
 	Settings    func(s *setting.Topic) *errcode.Error
-	seal        group.Seal     // ignored if the topic has another key
 	Partitioner string         // empty: no change
 	Partitions  int32          // 0: no change
 	Chosen      ChosenReplicas // of the new partitions
@@ -30,13 +28,13 @@ type Alteration struct {
 	Stream        json.RawMessage // replaces that of catalog.Topic; nil: no change
 	DryRun        bool            // the change is only checked
 	Given         []string        // the keys of the settings that the client has named
+	User          string          // the reference of the user that makes the change; empty: none
 
-	flows        func(*catalog.Topic) ([]bridging.Flow, error)         // see StoreFlow and StoreSources; nil: no change
-	marks        func([]group.RedrivePosition) []group.RedrivePosition // see StoreMarks; nil: no change
-	transactions bool                                                  // see UseTransactions; nothing else changes
+	flows        func(*catalog.Topic) ([]bridging.Flow, error) // see StoreFlow and StoreSources; nil: no change
+	transactions bool                                          // see UseTransactions; nothing else changes
 
 	tier          catalog.Tier         // replaces one with the same id; zero: no change
-	state         func(*catalog.Topic) // changes the state of a release, a takeover or a restore; nil: no change
+	state         func(*catalog.Topic) // changes state that is no setting, such as that of a release; nil: no change
 	needsClosed   bool                 // the change ends a release, unless another request has done so
 	needsMirror   bool                 // the change is that of a mirror or its promotion
 	needsAttached bool                 // the change is for an attached topic, and may add partitions to it
@@ -151,8 +149,9 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if err != nil {
 		return err
 	}
+	subjects := t.subjectsAfter(&set, a.User)
 	if next.Partitions > t.Meta.Partitions {
-		return b.growLocked(ctx, store, t, growth{next, set, tier, a.Chosen, a.Given})
+		return b.growLocked(ctx, store, t, growth{next, set, tier, a.Chosen, a.Given, subjects})
 	}
 	flows := meta.Bridging.Flows
 	if a.flows != nil {
@@ -163,13 +162,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	}
 	meta, err = b.metadata.rewrite(ctx, store, t, func(m *catalog.Topic) {
 		m.Bridging.Flows = flows
-		if m.Seal.Key == "" || m.Seal.Key == a.seal.Key {
-			m.Seal.Key = a.seal.Key
-			m.Seal.From = a.seal.From
-		}
-		if a.marks != nil {
-			m.Seal.Marks = a.marks(m.Seal.Marks)
-		}
+		m.Bridging.Subjects = subjects
 		m.Settings = set.Text()
 		noteChosenReplicas(m, &set, a.Given)
 		m.Transactions = m.Transactions || a.transactions

@@ -56,7 +56,7 @@ func TestAlterTopicKeepsStoredStateAndReachesOpenLogs(t *testing.T) {
 			m.Transactions = true
 			m.Settings["retention.time"] = "1h"
 		})
-		f.must(f.AlterTopic(f.Context(), "t", Alteration{Settings: changing("segment.bytes=2MiB"), seal: group.Seal{Key: "other"}}))
+		f.must(f.AlterTopic(f.Context(), "t", Alteration{Settings: changing("segment.bytes=2MiB"), state: sealing(group.Seal{Key: "other"})}))
 		_, limit := f.part(0).Log().(interface{ ActiveBytes() (int64, int64) }).ActiveBytes()
 		equal(f, "segment size of the open log", limit, 2<<20)
 		equal(f, "open partition uses transactions", f.part(0).UsesTransactions(), true)

@@ -77,6 +77,7 @@ type NewTopic struct {
 	Adopt       bool            // the topic is adopted: its directories are moved here from the adopt directory
 	Stream      json.RawMessage // see catalog.Topic
 	Chosen      ChosenReplicas  // must have passed CheckCounts
+	User        string          // see Alteration
 
 	restored *backup.RestoreTopic     // nil: it is not from a backup
 	attached *tiercatalog.Description // nil: it is not from the bucket
@@ -213,6 +214,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 		Adopt: n.Adopt, Stream: n.Stream,
 	}
 	meta.Settings = n.Set.Text()
+	meta.Bridging.Subjects = declare(nil, n.User, n.Set.Patterns())
 	meta.Early = n.isEarly
 	meta.Pinned = !n.isEarly && n.Set.Replicas == 1
 	meta.Mirror = n.mirror

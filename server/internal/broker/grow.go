@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -19,10 +20,11 @@ import (
 // growth is a plan with more partitions, and what changes together with it.
 type growth struct {
 	nextPlan
-	set    setting.Topic
-	tier   catalog.Tier
-	chosen ChosenReplicas
-	given  []string // see Alteration
+	set      setting.Topic
+	tier     catalog.Tier
+	chosen   ChosenReplicas
+	given    []string // see Alteration
+	subjects bridging.Subjects
 }
 
 // growLocked adds partitions in three steps: it writes the intention to the metadata, creates the directories, and
@@ -30,6 +32,7 @@ type growth struct {
 // undone.
 func (b *Broker) growLocked(ctx context.Context, store metadata.Store, t *Topic, next growth) error {
 	meta, err := b.metadata.rewrite(ctx, store, t, func(m *catalog.Topic) {
+		m.Bridging.Subjects = next.subjects
 		m.Settings = next.set.Text()
 		noteChosenReplicas(m, &next.set, next.given)
 		m.Tier = next.tier

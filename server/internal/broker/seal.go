@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
@@ -105,8 +106,18 @@ func (sl *Seals) sealFromEnd(ctx context.Context, t *Topic) (*Topic, error) {
 	if maps.Equal(seal.From, t.Meta.Seal.From) {
 		return t, nil
 	}
-	err := sl.changer.AlterTopic(ctx, t.Meta.Name, Alteration{seal: seal})
+	err := sl.changer.AlterTopic(ctx, t.Meta.Name, Alteration{state: sealing(seal)})
 	return t.Current(), err
+}
+
+// sealing returns the change that stores a seal, unless the topic has another key.
+func sealing(seal group.Seal) func(*catalog.Topic) {
+	return func(m *catalog.Topic) {
+		if m.Seal.Key == "" || m.Seal.Key == seal.Key {
+			m.Seal.Key = seal.Key
+			m.Seal.From = seal.From
+		}
+	}
 }
 
 // marksBytesMax leaves half of a metadata value to the rest of the topic. It is enough for about 4,000 marks.
@@ -133,7 +144,7 @@ func (sl *Seals) StoreMarks(ctx context.Context, t *Topic, marks []group.Redrive
 		return errcode.New(errcode.LimitExceeded, "the group's dead-letter topic stores the progress of too many deleted groups",
 			"remove its old letters with TOPIC TRIM, then try again")
 	}
-	return sl.changer.AlterTopic(ctx, t.Meta.Name, Alteration{marks: change})
+	return sl.changer.AlterTopic(ctx, t.Meta.Name, Alteration{state: func(m *catalog.Topic) { m.Seal.Marks = change(m.Seal.Marks) }})
 }
 
 func fitsSeal(marks []group.RedrivePosition) bool {

@@ -173,14 +173,6 @@ func (tt *Table) Matching(pattern string) []*Topic {
 	})
 }
 
-// RecordedSubjects returns the subjects that the topics of Matching record.
-func (tt *Table) RecordedSubjects(pattern string) (subjects []string) {
-	for _, t := range tt.Matching(pattern) {
-		subjects = append(subjects, t.RecordedSubjects()...)
-	}
-	return subjects
-}
-
 // LookupStored is Lookup that also returns a topic that is being restored.
 func (tt *Table) LookupStored(name []byte) *Topic {
 	if isInternal(name) {

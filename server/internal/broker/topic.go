@@ -84,14 +84,6 @@ func (t *Topic) Gone() <-chan struct{} { return t.state.gone }
 // records use it; it costs an atomic load.
 func (t *Topic) Current() *Topic { return t.state.newest.Load() }
 
-// RecordedSubjects returns the patterns of the subjects that the topic records, and of those that its transform gives them.
-func (t *Topic) RecordedSubjects() []string {
-	if t.Transform != nil {
-		return append(t.Set.Patterns(), t.Transform.Pattern())
-	}
-	return t.Set.Patterns()
-}
-
 // Altered returns a channel that is closed when Current returns another Topic than this one.
 func (t *Topic) Altered() <-chan struct{} { return t.altered }
 

@@ -32,7 +32,7 @@ func (us *Users) Current() *access.Set {
 	if set.IsEmpty() && us.data.HasUsers() {
 		return access.OnlyLocal
 	}
-	return set.WithSubjects(us.topics.RecordedSubjects)
+	return set.WithSubjects(us.topics)
 }
 
 // read returns the users that the store has now.

@@ -25,7 +25,7 @@ func (c *Caller) flowOwner() string {
 	return c.Reference()
 }
 
-// translateOwners works like backup.Group.TranslateOwners for the stream, the imports and the exports of a topic.
+// translateOwners works like backup.Group.TranslateOwners for the stream, the subjects, the imports and the exports of a topic.
 func translateOwners(t *backup.Topic, translate func(reference string) string) {
 	t.Stream = setting.TranslateOwner(t.Stream, translate)
 	flows := slices.Clone(t.Bridging.Flows)
@@ -33,6 +33,7 @@ func translateOwners(t *backup.Topic, translate func(reference string) string) {
 		flows[i].Owner = translate(flows[i].Owner)
 	}
 	t.Bridging.Flows = flows
+	t.Bridging.Subjects = t.Bridging.Subjects.Translate(translate)
 }
 
 // flowState returns what a topic keeps for an import or export of the client's user.

@@ -52,6 +52,7 @@ func (a topicAdmin) addTopic(ctx context.Context, name string, topic broker.NewT
 		return CreatedTopic{Partitions: topic.Partitions, Set: topic.Set}, a.concealCollision(metadataError(err), name)
 	}
 	a.AwaitFormed(ctx, MetadataWait)
+	topic.User = a.Reference()
 	t, err := a.broker.CreateTopic(ctx, name, topic)
 	if err != nil {
 		return CreatedTopic{}, a.concealCollision(errcode.From(err, errcode.StorageUnavailable), name)
@@ -88,7 +89,7 @@ func (c *Caller) checkSubjects(t *setting.Topic, recorded []string) *errcode.Err
 func (a topicAdmin) alterTopic(ctx context.Context, r request.AlterTopic) *errcode.Error {
 	change := broker.Alteration{
 		Partitions: r.Partitions, Partitioner: r.Partitioner,
-		AcceptReorder: r.AcceptReorder, AcceptDelete: r.AcceptDelete, Stream: r.Stream,
+		AcceptReorder: r.AcceptReorder, AcceptDelete: r.AcceptDelete, Stream: r.Stream, User: a.Reference(),
 	}
 	for _, s := range r.Settings {
 		change.Given = append(change.Given, s.Key)
@@ -96,7 +97,13 @@ func (a topicAdmin) alterTopic(ctx context.Context, r request.AlterTopic) *errco
 	if len(r.Settings) > 0 {
 		change.Settings = a.checked(r.Name, change.Given, func(t *setting.Topic) *errcode.Error { return r.Settings.Apply(t.Set) })
 	}
-	return a.concealCollision(metadataError(a.broker.AlterTopicWithID(ctx, r.Name, r.ID, change)), r.Name)
+	if err := a.broker.AlterTopicWithID(ctx, r.Name, r.ID, change); err != nil {
+		return a.concealCollision(metadataError(err), r.Name)
+	}
+	if len(r.Settings) > 0 {
+		a.svc.forgetFormerSubjects(ctx, r.Name)
+	}
+	return nil
 }
 
 // checked adds the checks of their result to a change of a topic's settings. No default replaces the given keys.

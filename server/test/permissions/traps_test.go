@@ -12,6 +12,8 @@ func init() {
 	maps.Copy(scenarios, map[string]func(*world){
 		"a wildcard delivers only what is allowed":          wildcards,
 		"a denied subject closes the topic that records it": deniedSubjects,
+		"a denial follows copies and former subjects":       deniedCopies,
+		"a revocation closes the user's own stream":         revokedSubjects,
 		"inboxes and the API are private":                   privateSubjects,
 		"replies need no rule, except below other prefixes": replies,
 		"a publish creates no topic without the permission": noNewTopic,
@@ -77,6 +79,46 @@ func deniedSubjects(w *world) {
 	c.expect("SUB tilllater@earliest 1", "+OK")
 	w.do("TOPIC ALTER tilllater subjects=tilllog,safe")
 	c.until("NOT_ALLOWED")
+}
+
+func deniedCopies(w *world) {
+	w.do(stream("desk", ""), "SEND desk.cards "+treasure, "SEND desk.orders tea",
+		api("STREAM.CREATE.deskall", `{"name":"deskall","sources":[{"name":"desk"}]}`),
+		api("STREAM.CREATE.desksome", `{"name":"desksome","sources":[{"name":"desk","filter_subject":"desk.orders"}]}`),
+		"GROUP CREATE desk:q share=records ack=explicit start=earliest dead_letter=deskfailed max_deliver=1 ack_wait=1s")
+	root := w.dial(w.with("consume topic:>", "consume group:>"))
+	root.expect("SUB deskall@earliest 1", "+OK")
+	root.until(treasure)
+	root.expect("SUB desk q 2", "")
+	root.expect("SUB deskfailed@earliest 3", "")
+	root.until("MSG deskfailed")
+
+	u := w.with("consume topic:>", "consume topic:desk.cards deny=true")
+	w.allowed(u, "", "GET desksome")
+	w.do("TOPIC ALTER desk subjects=desk.orders")
+	for _, name := range []string{"desk", "deskall", "deskfailed"} {
+		w.lacks(w.refused(u, "desk.cards", "GET "+name), treasure)
+	}
+	w.do(api("STREAM.PURGE.desk", `{"filter":"desk.cards"}`), "TOPIC ALTER desk subjects=desk.orders")
+	w.allowed(u, "tea", "GET desk")
+	w.do("TOPIC DELETE desk")
+	w.refused(u, "desk.cards", "GET deskall")
+}
+
+func revokedSubjects(w *world) {
+	u := w.add("declarer", "consume topic:wage.>", "consume,create,alter topic:own.>", "consume topic:harmless")
+	w.allowed(u, "+OK", "TOPIC CREATE own.copy subjects=wage.>")
+	c := w.dial(u)
+	c.expect("SUB own.copy@earliest 1", "+OK")
+	w.do("ACL DELETE "+u.name+" consume topic:wage.>", "SEND wage.anna "+treasure)
+	c.until("NOT_ALLOWED")
+	w.lacks(w.refused(u, "topic:wage.", "GET own.copy"), treasure)
+	w.allowed(w.with("consume topic:own.>"), treasure, "GET own.copy")
+
+	w.allowed(u, "+OK", "TOPIC ALTER own.copy subjects=harmless")
+	w.lacks(w.refused(u, "topic:wage.", "GET own.copy"), treasure)
+	w.do("ACL ADD " + u.name + " consume topic:wage.>")
+	w.allowed(u, treasure, "GET own.copy")
 }
 
 func privateSubjects(w *world) {

@@ -50,6 +50,9 @@ func (b Box) Store(ctx context.Context, all []Failed) []error {
 	defer cancel()
 	errs := make([]error, len(all))
 	t, err := b.ensure(ctx)
+	if err == nil {
+		err = b.noteSubjects(ctx, t)
+	}
 	if err != nil {
 		for i := range errs {
 			errs[i] = err
@@ -219,8 +222,20 @@ func (b Box) ExpiresEarly() bool {
 func (b Box) Keep(ctx context.Context) {
 	if t := b.Broker.Topics().Lookup([]byte(b.Topic)); t != nil {
 		_, _ = b.Broker.Seals().Seal(ctx, t) // Store retries, and reports a failure
+		_ = b.noteSubjects(ctx, t)           // Store retries this too
 		b.raiseRetention(ctx)
 	}
+}
+
+// noteSubjects makes the denials of the sources' subjects apply to the topic with their letters.
+func (b Box) noteSubjects(ctx context.Context, letters *broker.Topic) error {
+	var subjects []string
+	for _, name := range b.Sources {
+		if t := b.Broker.Topics().Lookup([]byte(name)); t != nil {
+			subjects = append(subjects, t.CopiedSubjects()...)
+		}
+	}
+	return b.Broker.NoteCopies(ctx, letters, subjects)
 }
 
 // raiseRetention raises the topic's retention.time to that of the sources, if that is allowed. It logs a failure.

@@ -198,6 +198,7 @@ func (from *primaryTopic) details() *backup.Topic {
 	}
 	d.Bridging.Clusters = slices.DeleteFunc(slices.Clone(from.Bridging.Clusters), func(cluster string) bool { return cluster == s.own.Cluster.ID })
 	d.Bridging.Ancestors = from.Bridging.Ancestors
+	d.Bridging.Subjects = from.Bridging.Subjects.Translate(s.translate)
 	for _, f := range from.Bridging.Flows {
 		f.Owner = s.translate(f.Owner)
 		if f.Export != nil {

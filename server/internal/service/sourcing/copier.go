@@ -57,7 +57,8 @@ type copier struct {
 	// recordsMax limits a batch. It shrinks while the stream is full, because the stream takes a batch only as a whole.
 	recordsMax int32
 	bytesMax   int
-	isResuming bool // no batch was read since the last failure
+	noted      [2]*broker.Topic // the versions of the origin and the stream at the last noteSubjects
+	isResuming bool             // no batch was read since the last failure
 }
 
 func newCopier(s *source, origin *broker.Topic, id partition.ID) *copier {
@@ -319,6 +320,9 @@ func (c *copier) check(ctx context.Context, b *batch) error {
 		return errRestart
 	}
 	if err := c.source.refusal(origin); err != nil {
+		return err
+	}
+	if err := c.noteSubjects(ctx, origin); err != nil {
 		return err
 	}
 	state := *c.flow.Source

@@ -1,10 +1,13 @@
 package sourcing
 
 import (
+	"context"
+
 	"fmt"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 )
@@ -69,4 +72,37 @@ func OriginRefusal(s *setting.Source, origin *broker.Topic) *errcode.Error {
 			"use opt_start_time")
 	}
 	return nil
+}
+
+// noteSubjects makes the denials of the subjects that the source copies apply to the stream, before it has their records.
+func (c *copier) noteSubjects(ctx context.Context, origin *broker.Topic) error {
+	stream := c.source.stream.topic.Current()
+	versions := [2]*broker.Topic{origin, stream}
+	if versions == c.noted {
+		return nil
+	}
+	err := c.source.stream.runner.broker.NoteCopies(ctx, stream, copiedSubjects(&c.source.config, origin.CopiedSubjects()))
+	if err == nil {
+		c.noted = versions
+	}
+	return err
+}
+
+// copiedSubjects returns patterns for the subjects of the copies that a source makes of records with some subjects.
+func copiedSubjects(s *setting.Source, subjects []string) (copied []string) {
+	for _, t := range s.Selection() {
+		if renamed := renamedTo(t); renamed != "" {
+			copied = append(copied, renamed)
+			continue
+		}
+		for _, subject := range subjects {
+			switch {
+			case t.Source == "" || address.Match(t.Source, subject):
+				copied = append(copied, subject)
+			case address.Overlap(t.Source, subject):
+				copied = append(copied, t.Source)
+			}
+		}
+	}
+	return copied
 }
