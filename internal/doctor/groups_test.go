@@ -86,10 +86,10 @@ func TestChecksWarnAboutFailedRequestsUnlessSubjectIsGone(t *testing.T) {
 	}
 }
 
-func TestGroupsNamesADamagedGroup(t *testing.T) {
-	d := Report{source: fixedSource{answer.Groups{Groups: []answer.Group{{Name: "billing", Damage: "it is no JSON"}}}}}
+func TestGroupsNamesADamagedGroupQuotedForTheShell(t *testing.T) {
+	d := Report{source: fixedSource{answer.Groups{Groups: []answer.Group{{Name: "*.$(id):q", Damage: "it is no JSON"}}}}}
 	d.groups(t.Context())
-	if f := d.findings[0]; f.State != answer.FindingFail || !strings.Contains(fmt.Sprint(f), "trunkline group rm billing") {
+	if f := d.findings[0]; f.State != answer.FindingFail || !strings.Contains(fmt.Sprint(f), `trunkline group rm \*.\$\(id\):q`) {
 		t.Errorf("got %+v", d.findings)
 	}
 }

@@ -103,7 +103,7 @@ func TestReadSecretAcceptsFilesAsPeopleSaveThem(t *testing.T) {
 
 func TestTextHasNoSecret(t *testing.T) {
 	f := Flags{Server: "al:s3cret@h", Login: profile.Login{CAFile: "ca.pem", TLSFirst: true}}
-	if got := f.Text(); got != " -s al:***@h --ca-file ca.pem --tls-first" {
+	if got := f.Text(); got != ` -s al:\*\*\*@h --ca-file ca.pem --tls-first` {
 		t.Error(got)
 	}
 }
