@@ -16,7 +16,7 @@ import (
 
 // Backup is a request for a part of a backup.
 type Backup struct {
-	Word  string // LIST, GROUP, TOPICS, LOG, READ, CHANGES or DELETED
+	Word  string // LIST, GROUP, TOPICS, CUT, LOG, READ, CHANGES or DELETED
 	Group string
 	// Cleaned is true if the client of TOPICS can copy logs with backup.Log.Cleaned.
 	Cleaned bool

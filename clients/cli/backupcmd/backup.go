@@ -19,8 +19,9 @@ import (
 // backingUp is one call of trunkline backup.
 type backingUp struct {
 	task
-	keep   int
-	verify bool
+	keep          int
+	verify        bool
+	skipsInactive bool
 
 	client   *trunkline.Client
 	dir      *directory
@@ -30,6 +31,8 @@ type backingUp struct {
 
 	hasTiered  bool             // the server has tiered topics
 	unreadable map[string]error // by topic id; nil until the run goes on without such topics
+	inactive   []error          // see inactiveTopics
+	isAtCut    bool             // the logs that are being copied are those of BACKUP CUT
 }
 
 func (b *backingUp) run(ctx context.Context, c *trunkline.Client) error {
@@ -66,7 +69,7 @@ func (b *backingUp) run(ctx context.Context, c *trunkline.Client) error {
 	if err := b.dir.sweep(b.keep > 0); err != nil {
 		return fmt.Errorf("run %d is complete, but files that are not needed remain: %w", r.Number, err)
 	}
-	return b.errUnreadable(r)
+	return errors.Join(b.errUnreadable(r), b.errInactive(r))
 }
 
 // attempt copies the present state. It reads the groups before the ends of the logs, so that no position is ahead of its
@@ -88,15 +91,29 @@ func (b *backingUp) attempt(ctx context.Context) (*run, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range all.Restoring {
-		b.note("topic %s is left out, because its restore is incomplete", name)
+	if err := b.copyAll(ctx, r, all); err != nil {
+		return nil, err
 	}
-	for _, name := range all.Kept {
-		b.note("topic %s is left out, because it is the inactive copy of a topic that was deleted, or lost in a failover; see trunkline doctor", name)
+	now, err := b.topics(ctx)
+	if err == nil && slices.ContainsFunc(now.Topics, func(t backup.Topic) bool { return t.UsesTransactions() }) {
+		err = b.advanceToCut(ctx, r)
+		if err == nil {
+			now, err = b.topics(ctx)
+		}
 	}
+	if err != nil {
+		return nil, err
+	}
+	return r, b.confirm(r, now)
+}
+
+// copyAll makes some topics those of a run, and copies their records.
+func (b *backingUp) copyAll(ctx context.Context, r *run, all backup.Topics) error {
+	b.inactive = inactiveTopics(&all)
+	r.Topics = nil
 	for _, t := range all.Topics {
 		if !plainName.MatchString(t.ID) {
-			return nil, fmt.Errorf("the server gives topic %s the id %q", t.Name, t.ID)
+			return fmt.Errorf("the server gives topic %s the id %q", t.Name, t.ID)
 		}
 		for id, l := range t.Logs {
 			if _, known := b.starts[logKey(t.ID, id)]; !known && l.Unreadable == "" {
@@ -105,10 +122,7 @@ func (b *backingUp) attempt(ctx context.Context) (*run, error) {
 		}
 		r.Topics = append(r.Topics, topic{Topic: t, Files: make([][]file, len(t.Logs))})
 	}
-	if err := b.copyReadable(ctx, r); err != nil {
-		return nil, err
-	}
-	return r, b.confirm(ctx, r)
+	return b.copyReadable(ctx, r)
 }
 
 func (b *backingUp) topics(ctx context.Context) (all backup.Topics, _ error) {
@@ -181,11 +195,7 @@ func (b *backingUp) readGroups(ctx context.Context, r *run, names []string) erro
 }
 
 // confirm checks that the records are from the logs that the run describes, and fits the groups to them.
-func (b *backingUp) confirm(ctx context.Context, r *run) error {
-	all, err := b.topics(ctx)
-	if err != nil {
-		return err
-	}
+func (b *backingUp) confirm(r *run, all backup.Topics) error {
 	now := make(map[string][]backup.Log)
 	for _, t := range all.Topics {
 		now[t.ID] = t.Logs

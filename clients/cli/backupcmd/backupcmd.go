@@ -118,6 +118,8 @@ be restored, so the directory grows until you delete them with --keep.`,
 	cmd.Flags().BoolVar(&list, "list", false, "list the runs in DIR without contacting a server; with --verify, also check their files")
 	cmd.Flags().IntVar(&b.keep, "keep", 0, "afterwards, delete all but the newest `N` runs (default: keep all)")
 	cmd.Flags().BoolVar(&b.verify, "verify", false, "also check the files that this run reuses from earlier runs, and copy corrupt files again")
+	cmd.Flags().BoolVar(&b.skipsInactive, "skip-inactive", false,
+		"succeed although a standby's kept copies and the topics of an incomplete restore are left out")
 	b.declareWait(cmd)
 	return cmd
 }

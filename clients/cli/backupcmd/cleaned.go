@@ -1,6 +1,7 @@
 package backupcmd
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -42,13 +43,14 @@ func (b *backingUp) copyCleaned(ctx context.Context, c *copying, syncs *errgroup
 			return err
 		}
 	}
-	safe, bytes := record.Offset(0), int64(0) // the files have or do not need the tombstones below safe
+	safe, stored := record.Offset(0), int64(0) // the files have or do not need the tombstones below safe
 	for _, f := range c.files {
 		if n, _ := parseFileName(f.Name); n.run != c.run.Number { // those of an interrupted attempt were not checked
-			safe, bytes = f.Next, bytes+f.Bytes
+			safe = f.Next
+			stored += f.Bytes
 		}
 	}
-	again := state.Purged > safe || bytes > staleFactor*state.Bytes+staleBytes
+	again := state.Purged > safe || stored > staleFactor*state.Bytes+staleBytes
 	for range roundsMax {
 		c.miss(c.next, state.Start)
 		b.total, *c.log = b.total+int64(state.End-c.log.End), state.Log
@@ -88,7 +90,13 @@ func (b *backingUp) describe(ctx context.Context, c *copying) (l backup.CleanedL
 	stream := setting.ParseStream(c.topic.Stream)
 	// A later end would need a wait for later transactions. A stream with limits has none, and needs the later records,
 	// because they may have replaced earlier ones.
-	if l.Transactions && !stream.HasLimits() && max(l.Start, l.Reach) <= c.log.End {
+	keepsEnd := l.Transactions && !stream.HasLimits()
+	if keepsEnd && b.isAtCut {
+		err := c.keepCut(&l)
+		return l, err
+	}
+	l.Undecided = c.log.Undecided
+	if keepsEnd && max(l.Start, l.Reach) <= c.log.End {
 		l.End = c.log.End
 		l.Imports = c.log.Imports
 	}
@@ -146,8 +154,9 @@ func (b *backingUp) copyRound(ctx context.Context, c *copying, syncs *errgroup.G
 	return nil
 }
 
+// noteHoles notes the offsets of a batch that lacks records, or their contents.
 func (c *copying) noteHoles(batch record.Batch) {
-	if batch.Count() <= batch.LastDelta() {
+	if batch.Count() <= batch.LastDelta() || bytes.Contains(batch, []byte(backup.ErasedHeader)) {
 		if c.holes[1] == 0 {
 			c.holes[0] = max(batch.BaseOffset(), c.log.Start)
 		}

@@ -66,7 +66,7 @@ type run struct {
 
 func (r *run) format() int {
 	switch {
-	case slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel11() }),
+	case slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel11() || t.HasUndecided() }),
 		slices.ContainsFunc(r.Groups, func(g backup.Group) bool { return g.NeedsLevel11() }):
 		return formatLevel11
 	case slices.ContainsFunc(r.Users, backup.UserNeedsLevel9),

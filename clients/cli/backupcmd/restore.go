@@ -26,10 +26,11 @@ type restoring struct {
 	number             int
 	noUsers            bool
 
-	client  *trunkline.Client
-	dir     *directory
-	targets []*target
-	byID    map[string]*target // by the id in the backup
+	client   *trunkline.Client
+	dir      *directory
+	targets  []*target
+	byID     map[string]*target // by the id in the backup
+	refusals []error            // of the groups that did not get their offsets
 }
 
 // target is a topic of the backup with its state at the server.
@@ -60,7 +61,7 @@ func (r *restoring) run(ctx context.Context, c *trunkline.Client) (err error) {
 			"trunkline doctor names the unfinished topics. To abandon the restore, delete them with trunkline topic rm.")
 		return err
 	}
-	return r.restoreUsers(ctx, from.Users)
+	return errors.Join(append(r.refusals, r.restoreUsers(ctx, from.Users))...)
 }
 
 // check finds what would stop the restore, before anything is changed.
@@ -315,7 +316,8 @@ func (r *restoring) restoreGroup(ctx context.Context, g backup.Group) error {
 	}
 	switch {
 	case result.Refused:
-		r.note("group %s exists and has a different share setting; it stays as it is, without the committed offsets of the backup", g.Name)
+		r.refusals = append(r.refusals, fmt.Errorf("group %s is not restored, because it exists with a different share setting; "+
+			"delete it with trunkline group rm %s, and repeat the restore", g.Name, errcode.Quote(g.Name)))
 		return nil
 	case result.Differs:
 		r.note("group %s exists and keeps its other settings; it received only the committed offsets in restored topics", g.Name)

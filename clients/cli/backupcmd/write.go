@@ -118,7 +118,8 @@ func (w *writer) writeAll(ctx context.Context) error {
 		}
 		from := w.out.Next
 		err := readBatches(ctx, filepath.Join(dir, f.Name), func(b record.Batch) (err error) {
-			if b.NextOffset() <= from {
+			isUndecided := w.log.Undecided.Count(b.BaseOffset(), b.NextOffset()) > 0
+			if b.NextOffset() <= from || isUndecided {
 				return nil
 			}
 			if removed.Count(b.BaseOffset(), b.NextOffset()) > 0 {

@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -27,6 +28,12 @@ type Topics struct {
 	Topics    []Topic  `json:"topics"`
 	Restoring []string `json:"restoring,omitempty"` // topics that are left out, because their restore is incomplete
 	Kept      []string `json:"kept,omitempty"`      // a standby's copies of deleted topics, which are left out too
+}
+
+// Cut is the result of BACKUP CUT. Each transaction is either complete in its logs and groups, or only in Log.Undecided.
+type Cut struct {
+	Topics
+	Groups []Group `json:"groups"`
 }
 
 // Topic is a topic without its records.
@@ -61,6 +68,12 @@ func (t *Topic) UsesTransactions() bool {
 	return slices.ContainsFunc(t.Logs, func(l Log) bool { return l.Transactions })
 }
 
+// IsQueue reports whether acknowledgements delete the topic's records.
+func (t *Topic) IsQueue() bool {
+	retention := setting.ParseStream(t.Stream).Config.Retention
+	return retention != "" && retention != "limits"
+}
+
 // PlacedKey is a key with its partition.
 type PlacedKey struct {
 	Key       []byte       `json:"key"`
@@ -77,6 +90,8 @@ type Log struct {
 	Imports map[int64]sequence.Position `json:"imports,omitempty"`
 	// Transactions is true if the log may have them. Its records up to End can be read when those before have ended.
 	Transactions bool `json:"transactions,omitempty"`
+	// Undecided has the records whose transactions were open at a cut. A restore omits them. Only BACKUP CUT sets it.
+	Undecided Ranges `json:"undecided,omitempty"`
 	// Cleaned is true if records can leave the middle of the log. Copy it with BACKUP LOG and BACKUP READ.
 	Cleaned bool `json:"cleaned,omitempty"`
 	// Removed has the messages of a stream that readers do not get. Only BACKUP LOG sets it.
@@ -115,6 +130,10 @@ type CleanedLog struct {
 	// HasLostStart is set if the first segments are missing, although no trim has deleted them.
 	HasLostStart bool `json:"lost_start,omitempty"`
 }
+
+// ErasedHeader marks a removed message whose contents are erased. Its batch is not compressed, so that a backup can notice
+// an erasure without decoding.
+const ErasedHeader = "Trunkline-Erased"
 
 // Batches is the result of BACKUP READ, which is not JSON.
 type Batches []byte

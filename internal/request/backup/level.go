@@ -116,6 +116,11 @@ func (t *Topic) VoidUnknownSchedules() (mayHaveAny bool) {
 // NeedsLevel11 reports whether earlier versions refuse the subjects of a topic.
 func (t *Topic) NeedsLevel11() bool { return setting.SubjectsNeedLevel11(t.Settings["subjects"]) }
 
+// HasUndecided reports whether a log has records that earlier programs would restore, although the run leaves them out.
+func (t *Topic) HasUndecided() bool {
+	return slices.ContainsFunc(t.Logs, func(l Log) bool { return len(l.Undecided) > 0 })
+}
+
 // NeedsLevel11 reports whether earlier versions refuse the settings of a group.
 func (g *Group) NeedsLevel11() bool {
 	set, _ := group.ParseSettings(g.Settings) // the server reports invalid settings

@@ -36,6 +36,22 @@ func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *e
 	return c.export(g), nil
 }
 
+// ExportAll works like Export for all groups that are in service.
+func (c *Coordinator) ExportAll(ctx context.Context) (all []backup.Group, _ *errcode.Error) {
+	if fault := c.Wait(ctx); fault != nil {
+		return nil, fault
+	}
+	groups := c.groups.listed()
+	c.env.logs.refreshGroups(ctx, groups...)
+	for _, g := range groups {
+		if fault := c.comparePositions(g); fault != nil {
+			return nil, fault
+		}
+		all = append(all, c.export(g))
+	}
+	return all, nil
+}
+
 func (c *Coordinator) export(g *Group) backup.Group {
 	g.mu.Lock()
 	defer g.mu.Unlock()

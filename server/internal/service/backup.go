@@ -62,11 +62,9 @@ func (a backupAdmin) backUp(ctx context.Context, r request.Backup) (any, *errcod
 	case "GROUP":
 		return a.exportGroup(ctx, r.Group)
 	case "TOPICS":
-		all, err := a.broker.Backups().Topics(ctx, r)
-		for i := range all.Topics {
-			translateOwners(&all.Topics[i], a.svc.users.Load().Export)
-		}
-		return all, metadataError(err)
+		return a.exportTopics(ctx, r)
+	case "CUT":
+		return a.cut(ctx)
 	case "LOG":
 		l, err := a.broker.Backups().Log(ctx, r.TopicID, r.Partition)
 		if t := a.broker.Topics().ByID(r.TopicID); t != nil && t.Set.Stream.Config.Schedules {

@@ -43,7 +43,12 @@ func (a userAdmin) newUser(users *access.Set, name string) (*access.User, *errco
 // exportGroup returns a group for a backup.
 func (a backupAdmin) exportGroup(ctx context.Context, name string) (backup.Group, *errcode.Error) {
 	g, err := a.svc.opt.Groups.Export(ctx, name)
+	return a.exported(g), err
+}
+
+// exported returns a group whose references to owners are valid in a backup.
+func (a backupAdmin) exported(g backup.Group) backup.Group {
 	g.Cluster = a.svc.ClusterID()
 	g.TranslateOwners(a.svc.users.Load().Export)
-	return g, err
+	return g
 }

@@ -114,6 +114,8 @@ func TestCallsAboutTransactionsKeepTheirJSON(t *testing.T) {
 		calltest.Command(t, callTransact.remote, transactArgs{home, row.request}, command("transact", `"name":"",`+row.want))
 	}
 	calltest.Command(t, callTransaction.remote, nameArgs{target: home, Name: "a"}, command("transaction", `"name":"a"`))
+	calltest.Command(t, callHold.remote, holdArgs{home, 7}, command("hold", `"id":7`))
+	calltest.Command(t, callRelease.remote, holdArgs{home, 7}, command("release", `"id":7`))
 	calltest.Command(t, callTransactions.remote, transactionsArgs{home, 2}, command("transactions", `"idle_max":2`))
 	calltest.Command(t, callReaderNames.remote, readerNamesArgs{home, []string{"t"}}, command("reader_names", `"topic_ids":["t"]`))
 	calltest.Command(t, callResolve.remote, resolveArgs{home, []txn.Unended{{Producer: p, TopicID: "t", Partition: 2, After: 4}}},

@@ -56,6 +56,7 @@ type Runner struct {
 	ids    map[string]*tracked
 	active map[*tracked]struct{} // those that are not idle, or whose completion is not stored
 	usage  map[string]*usage     // by user
+	hold   *hold                 // may be nil or expired; see holdLocked
 }
 
 // tracked is one id. Runner.mu guards it.
@@ -126,6 +127,12 @@ func (r *Runner) Do(ctx context.Context, q Request) (Holder, *errcode.Error) {
 	}
 	for {
 		result := r.step(q)
+		if result.hold != nil {
+			if r.awaitRelease(ctx, result.hold) {
+				continue
+			}
+			return Holder{}, r.confirm(ctx, errHeld)
+		}
 		if err := r.awaitStored(ctx, q.Name, result.write); err != nil {
 			return Holder{}, err
 		}
@@ -182,6 +189,7 @@ type stepResult struct {
 	write    *write
 	ended    <-chan struct{}
 	isChange bool
+	hold     *hold // if it is not nil, the request must wait for its end, and the other fields are empty
 }
 
 func (r *Runner) step(q Request) stepResult {
@@ -198,6 +206,10 @@ func (r *Runner) step(q Request) stepResult {
 			return stepResult{refusal: err}
 		}
 	}
+	isCommit := q.End != nil && q.End.Commit && t.state.Phase == txn.Open
+	if isCommit && r.holdLocked() != nil {
+		return stepResult{hold: r.hold}
+	}
 	next := t.state
 	refusal := q.apply(&next, env)
 	isChange := next.Revision != t.state.Revision
@@ -212,7 +224,7 @@ func (r *Runner) step(q Request) stepResult {
 		r.ids[t.name] = t
 		r.changedLocked(t)
 	}
-	return stepResult{Holder{Producer: next.Producer, Serial: next.Serial}, refusal, r.newestWriteLocked(t), t.ended, isChange}
+	return stepResult{Holder{Producer: next.Producer, Serial: next.Serial}, refusal, r.newestWriteLocked(t), t.ended, isChange, nil}
 }
 
 func (q Request) apply(s *txn.State, env txn.Env) *errcode.Error {

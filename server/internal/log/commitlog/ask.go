@@ -51,6 +51,7 @@ const (
 	AskSubjects  Action = "subjects"  // of an object of a tiered topic; see Search
 	AskNthLast   Action = "nth_last"  // below the first offset, in a tiered topic; see Tiering.NthLast
 	AskCount     Action = "count"     // between two offsets, in a tiered topic; see Tiering.Count
+	AskUndecided Action = "undecided" // the records of open transactions below the first offset; in any topic
 )
 
 // Reply is the leader's answer to a Question.
@@ -67,6 +68,10 @@ type Reply struct {
 
 	Subjects tier.Subjects `json:"subjects,omitzero"`
 	Count    int64         `json:"count,omitempty"`
+
+	// See txnstate.Tracker.Undecided.
+	Undecided     backup.Ranges `json:"undecided,omitempty"`
+	IsInterleaved bool          `json:"interleaved,omitempty"`
 }
 
 // Asker passes questions to the leader of a partition. Partition implements it.
@@ -111,6 +116,9 @@ func (p *Partition) Answer(ctx context.Context, q Question) (Reply, error) {
 	}
 	if q.Action == AskCount && len(q.Offsets) == 2 {
 		return p.tiering.answerCount(ctx, q.Offsets[0], q.Offsets[1])
+	}
+	if q.Action == AskUndecided && len(q.Offsets) == 1 {
+		return p.txns.answerUndecided(ctx, q.Offsets[0])
 	}
 	if q.Action == AskFenced {
 		return Reply{}, p.confirmFence(ctx)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -72,6 +73,17 @@ func (tx *Transactions) Open() []txnstate.Open {
 		return nil
 	}
 	return tx.tracker.Open()
+}
+
+func (tx *Transactions) answerUndecided(ctx context.Context, end record.Offset) (Reply, error) {
+	if !tx.inUse() {
+		return Reply{}, nil
+	}
+	if err := tx.awaitState(ctx); err != nil {
+		return Reply{}, err
+	}
+	records, isInterleaved, err := tx.tracker.Undecided(end)
+	return Reply{Undecided: backup.Ranges(records), IsInterleaved: isInterleaved}, err
 }
 
 // unended is the completion of a marker that is only for one open transaction at this leader.

@@ -2,6 +2,7 @@ package txnstate
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -86,6 +87,25 @@ func (t *Tracker) Decided(from record.Offset) (end record.Offset, aborted Ranges
 		aborted = slices.Clone(s.Aborted.Overlapping(removal.Range{From: from, To: end}))
 	})
 	return end, aborted, err
+}
+
+// Undecided returns the records below end that belong to transactions without a marker. It also reports whether
+// committed transactions may have records among or after them.
+func (t *Tracker) Undecided(end record.Offset) (records Ranges, isInterleaved bool, err error) {
+	err = t.inspect(func(s *state) {
+		for _, one := range s.Open {
+			records = records.Insert(one.Ranges)
+		}
+		records = records.Without(Ranges{{From: end, To: math.MaxInt64}})
+		first := s.firstOpen()
+		if first >= end || s.hidden.Live(first, end) == records.Count() {
+			return
+		}
+		for _, ended := range s.Ended {
+			isInterleaved = isInterleaved || ended.Offset > first
+		}
+	})
+	return records, isInterleaved, err
 }
 
 // Settled returns the hidden offsets if each transaction in the log has a committed marker, and otherwise nil.

@@ -137,7 +137,8 @@ func TestInterruptedCommandsContinue(t *testing.T) {
 		t.Errorf("the topics during a restore: %v, %v", topics, err)
 	}
 	to.run("trunkline doctor", 0, "topic a is being restored")
-	to.run("trunkline backup other", 0, "topic a is left out")
+	to.run("trunkline backup other", 1, "topic a is left out", "--skip-inactive")
+	to.run("trunkline backup other --skip-inactive", 0, "topic a is left out", "run 2")
 	if sum := to.summary("trunkline restore " + dir); sum.Topics != 1 || sum.Records == 0 || sum.Records >= records {
 		t.Errorf("the restore after the interruption: %+v", sum)
 	}

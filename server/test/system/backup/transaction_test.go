@@ -163,7 +163,7 @@ func TestStreamWithTransactionsAndRemovalsMayChangeDuringABackup(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct{ before, during, want string }{
 		"limit":    {`UPDATE.t' '{"name":"t","subjects":["t","u"],"max_msgs_per_subject":1}'`, "trunkline pub t c", ": kept c :"},
-		"deletion": {`MSG.DELETE.t' '{"seq":2,"no_erase":true}'`, "echo c | trunkline pub t --lines --atomic && trunkline get t", ": kept b :"},
+		"deletion": {`MSG.DELETE.t' '{"seq":2,"no_erase":true}'`, "echo c | trunkline pub t --lines --atomic && trunkline get t", ": kept b c :"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

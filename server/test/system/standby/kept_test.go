@@ -34,7 +34,8 @@ func TestDeletedTopicsStayInactiveAfterAChangeOfRoles(t *testing.T) {
 					t.Errorf("%s has read the deleted topic:\n%s", read, out)
 				}
 			}
-			p.run("trunkline backup saved", "topic OLD is left out")
+			p.run("! trunkline backup saved", "topic OLD is left out")
+			p.run("trunkline backup saved --skip-inactive", "topic OLD is left out")
 			p.run("trunkline topic create jobs.bad; trunkline pub jobs.bad x; trunkline get __kept-jobs_bad-1/0@0", "jobs.bad/0@0")
 			p.run("trunkline mirror promote primary OLD --force; trunkline pub orders.a last", "records only its own name", "NEW/0@2")
 		})
@@ -151,7 +152,7 @@ func TestTopicsThatAFailoverLeavesOutAreNamedAndYieldTheirNames(t *testing.T) {
 	for _, flag := range []string{"--dry-run", ""} {
 		p.run("trunkline mirror switchover standby -s $PRIMARY "+flag, "topic X stays inactive", "topic Y stays inactive")
 	}
-	p.run("trunkline backup saved -s $PRIMARY", "topic Y is left out", "lost in a failover")
+	p.run("! trunkline backup saved -s $PRIMARY", "topic Y is left out", "lost in a failover")
 	p.run("trunkline doctor -s $PRIMARY || true", "topic Y is inactive and not in backups", "mirror promote standby Y --force")
 
 	scenario.DeclareStream(t, p.primary, "CREATE", "ALL", `"sources":[{"name":"Y"}]`)

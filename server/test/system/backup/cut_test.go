@@ -1,0 +1,61 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
+)
+
+// The transactions overlap without a pause, so the logs never have an end at which none is open.
+func TestBackupSplitsNoneOfOverlappingTransactions(t *testing.T) {
+	t.Parallel()
+	source := harness.Start(t, "--kafka", "127.0.0.1:0")
+	from, dir := connect(t, source.Client), t.TempDir()
+	from.run("trunkline topic create debits && trunkline topic create credits && trunkline topic create table --set cleanup=compact", 0)
+	from.run("trunkline topic create input && seq 100000 | trunkline pub input --lines", 0)
+	ids := []string{"a", "b"}
+	var producers []*kafkaconn.Transactor
+	for _, id := range ids {
+		producers = append(producers, kafkaconn.NewTransactor(t, source.Kafka, id).Write("debits", id+"1"))
+	}
+	transfer := func(n int) {
+		for i, id := range ids {
+			producers[i].Write("credits", fmt.Sprint(id, n)).Write("table", id).Position(id, "input", int64(n)).Commit().Write("debits", fmt.Sprint(id, n+1))
+		}
+	}
+	transfer(1)
+	ctx, stop := context.WithCancel(t.Context())
+	var load sync.WaitGroup
+	load.Go(func() {
+		for n := 2; ctx.Err() == nil; n++ {
+			transfer(n)
+		}
+	})
+	defer load.Wait()
+	defer stop()
+	const runs = 3
+	for range runs {
+		from.run("trunkline backup "+dir, 0)
+	}
+	stop()
+
+	for run := 1; run <= runs; run++ {
+		to := connect(t, harness.Start(t).Client)
+		to.run(fmt.Sprint("trunkline restore ", dir, " --run ", run), 0)
+		for _, id := range ids {
+			count := func(topic string) string {
+				return fmt.Sprintf("$(trunkline sub %s@earliest --exit | grep -c ^%s)", topic, id)
+			}
+			lag, err := to.GroupLag(patient(t), id)
+			must(t, err)
+			offset := strconv.Itoa(int(lag.Partitions[0].Offset))
+			to.run("echo : "+count("debits")+" "+count("credits")+" :", 0, ": "+strings.Repeat(offset+" ", 2)+":")
+		}
+	}
+}
