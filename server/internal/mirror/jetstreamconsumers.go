@@ -56,7 +56,7 @@ type readers struct {
 
 const (
 	otherGroup = "it is no JetStream consumer, and a mirror with nats copies only those; " +
-		"before its members start here, create it and set its offsets with trunkline group create and trunkline group seek"
+		"exclude it with the option groups, and before its members start here, create it and set its offsets with trunkline group seek"
 	hiddenGroups = "groups that the mirror's user may not describe read it, and they are not copied"
 )
 
@@ -151,10 +151,10 @@ func (js *jetStreamSource) convertConsumers(ctx context.Context, l *CopiedLog) (
 	}
 	t.notes = append(t.notes, all.notes(found)...)
 	for _, name := range all.others.Groups {
-		t.Warnings = append(t.Warnings, fmt.Sprintf("group %s is not copied: %s", name, otherGroup))
+		t.delay(fmt.Sprintf("group %s is not copied: %s", name, otherGroup))
 	}
 	if all.others.Hidden > 0 {
-		t.Warnings = append(t.Warnings, hiddenGroups)
+		t.delay(hiddenGroups + "; grant that permission, or promote with --force")
 	}
 	if len(all.unfinished) > 0 && found.stream.Retention() == catalog.RetentionInterest {
 		t.delay("a promotion may delete unprocessed messages of consumers that the option groups leaves out: " + ListNames(all.unfinished) +

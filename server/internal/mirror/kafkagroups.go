@@ -171,7 +171,7 @@ func (g *kafkaGroup) convert(topics map[string]*Topic, sources map[string]*kafka
 			continue
 		}
 		if err := g.check(committed.Topic, sources[committed.Topic]); err != nil {
-			t.Warnings = append(t.Warnings, fmt.Sprintf("group %s is not copied: %v", g.Group, err))
+			t.delay(fmt.Sprintf("group %s is not copied: %v; exclude it with the option groups", g.Group, err))
 			continue
 		}
 		if g.hasMembers() {

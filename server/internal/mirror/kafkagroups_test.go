@@ -30,7 +30,7 @@ func TestKafkaFollowCopiesStableOffsetsWithinTheCopy(t *testing.T) {
 		"new partition":                  {committed: committed{Partition: 1}},
 		"unverified log":                 {isUnverified: true},
 		"unselected group":               {name: "other"},
-		"queue group":                    {name: "t:workers"},
+		"queue group":                    {name: "t:workers", waits: true},
 		"known group that is not listed": {isUnlisted: true, want: offsets{0}},
 		"open transaction":               {committed: committed{ErrorCode: kerr.UnstableOffsetCommit.Code}, waits: true},
 		"denied topic":                   {committed: committed{ErrorCode: kerr.TopicAuthorizationFailed.Code}, waits: true},

@@ -53,7 +53,7 @@ func TestKafkaFollowCopiesStartOffsetsOrNamesTheShareGroup(t *testing.T) {
 		"within the copy":       {start: startOffset{StartOffset: 4}, want: offsets{4}},
 		"after the copy":        {start: startOffset{StartOffset: 6}, want: offsets{5}},
 		"name of a queue":       {name: "t:workers", want: offsets{0}},
-		"name of another queue": {name: "u:workers", warning: "u:workers is not copied"},
+		"name of another queue": {name: "u:workers", warning: "u:workers is not copied", waits: true},
 		"not listed any more":   {isUnlisted: true, want: offsets{0}},
 		"not begun":             {start: startOffset{StartOffset: -1}, warning: "share group g has no start offset in t"},
 		"not begun, earliest":   {start: startOffset{StartOffset: -1}, configs: "share.auto.offset.reset=earliest", want: offsets{0}},

@@ -37,7 +37,9 @@ func TestStreamOfKafkaClientsIsFullyPromotedOrReportsDifferences(t *testing.T) {
 
 	p.atPrimary("trunkline sub S --group billing --count 1")
 	p.run("! "+p.check(), "group billing: it is no JetStream consumer", "a null key")
-	p.run("trunkline mirror promote old", "group billing is not copied", "a null key")
+	p.await("group billing is not copied")
+	p.run("! trunkline mirror promote old --wait 1s", "group billing is not copied")
+	p.run("trunkline mirror promote old --force", "group billing is not copied", "a null key")
 	p.run("trunkline get S/0@3; trunkline topic info S --json", "acknowledged", `"retention.time":"30d"`, `"timestamps":"append"`)
 	kafkaconn.NewTransactor(t, p.standby.Kafka, "a").Write("S", "next").Commit()
 }
