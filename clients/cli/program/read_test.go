@@ -15,8 +15,9 @@ func TestReadCommands(t *testing.T) {
 		{"sub json", "sub one@earliest -c 1 --json", "",
 			[]string{stands("one@earliest") + notStored, follow("one@earliest") + "< +OK\n" + delivered("one/0@0", "ab")},
 			outcome{
-				0, `{"topic":"one","partition":0,"offset":0,"timestamp":"1970-01-01T00:00:00.000Z","key":null,"value":"ab","headers":{}}` + "\n",
-				asDelivered("one/0@0") + "next one/0@1 one/1@4\n",
+				1, `{"topic":"one","partition":0,"offset":0,"timestamp":"1970-01-01T00:00:00.000Z","key":null,"value":"ab","headers":{}}` + "\n",
+				asDelivered("one/0@0") + "next one/0@1 one/1@4\n" +
+					`{"error":{"text":"the headers of 1 record may differ from the stored ones; repeat the command","exit":1}}` + "\n",
 			}},
 		{"sub over damage", "sub one -c 2", "", []string{
 			stands("one"),

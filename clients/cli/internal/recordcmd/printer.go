@@ -212,6 +212,7 @@ type printer struct {
 	delays      []words.Delay // from which a read to the end has left out records
 	scratch     []byte
 	exact       *exact.Reader // for JSON and conditions on headers; nil before the first record
+	inexact     int           // records that were printed as they were delivered
 	printsKeys  bool          // the format has the key or its length
 	decodes     bool
 	search      *search          // nil without --where
@@ -322,6 +323,7 @@ func (p *printer) stored(ctx context.Context, c *trunkline.Client, r *trunkline.
 	if ctx.Err() == nil {
 		p.shell.Warn(fmt.Errorf("%s/%d@%d is printed as it was delivered, and headers that are not text may be missing or changed: %w",
 			r.Topic, r.Partition, r.Offset, err))
+		p.inexact++
 	}
 	return r
 }
@@ -338,6 +340,9 @@ func (p *printer) flush() error {
 func (p *printer) finish(err error, always bool) error {
 	if flushed := p.flush(); err == nil {
 		err = flushed
+	}
+	if err == nil && p.inexact > 0 {
+		err = fmt.Errorf("the headers of %s may differ from the stored ones; repeat the command", words.Records(int64(p.inexact)))
 	}
 	if p.search != nil && (err == nil || p.search.scanned > 0) && !platform.IsClosedPipe(err) {
 		err = cmp.Or(err, p.search.finish(p.bounded && p.left <= 0))
