@@ -72,6 +72,8 @@ type Cleaning struct {
 	DirtyBytes int64  `json:"dirty_bytes"`         // wait for a pass
 	LastPass   string `json:"last_pass,omitempty"` // its end, in RFC 3339
 	Error      string `json:"error,omitempty"`
+	// Postponed is true while the cleaner skips records because their message ids still count.
+	Postponed bool `json:"postponed,omitempty"`
 	// Unanswered counts the replicas whose brokers have not answered. The other fields do not cover them.
 	Unanswered int `json:"unanswered,omitempty"`
 }

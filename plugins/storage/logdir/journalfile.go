@@ -2,6 +2,7 @@ package logdir
 
 import (
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
@@ -9,7 +10,7 @@ import (
 )
 
 // The journal begins small, and grows when a half is full and its checkpoint is costly. Callers of the functions
-// in this file hold fileMu, except for stop.
+// in this file hold fileMu, except for stop and DiscardJournal.
 
 const (
 	// growthMax is the factor by which the journal can grow.
@@ -216,6 +217,29 @@ func truncateJournal(file vfs.File) error {
 		return err
 	}
 	return errors.Join(file.Truncate(journal.HeaderBytes), file.Sync())
+}
+
+// DiscardJournal deletes the journal of the log's directory, because a checkpoint leaves the bytes of old entries in the
+// file. Later appends create another journal.
+func (l *Log) DiscardJournal() error {
+	j := l.dir.journal
+	if j.opt.Dir == "" {
+		return nil
+	}
+	j.waiters.Add(1)
+	defer j.waiters.Add(-1)
+	j.fileMu.Lock()
+	defer j.fileMu.Unlock()
+	if err := j.disk.fenceErr(); err != nil {
+		return err
+	}
+	if err := j.close(); err != nil {
+		return err
+	}
+	if _, err := j.fs.Stat(j.path(journal.Name)); err == nil {
+		return fmt.Errorf("%s cannot be deleted; check the disk and the server's log", j.path(journal.Name))
+	}
+	return j.fs.SyncDir(j.opt.Dir)
 }
 
 // stop closes the journal at the end of the process.

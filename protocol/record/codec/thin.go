@@ -3,6 +3,7 @@ package codec
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -48,6 +49,56 @@ func (t *Thinner) Thin(b record.Batch, keep func(record.Offset, *record.Record) 
 	binary.BigEndian.PutUint64(t.plain[maxTimestampAt:], uint64(latest))
 	record.Batch(t.plain).SetPacked(record.CodecNone)
 	return t.pack(b.Codec())
+}
+
+// Replace returns b without compression, with the key, value and headers that edit gives to the record at an offset. The
+// result is valid until the next call. b must have passed Check.
+func (t *Thinner) Replace(b record.Batch, at record.Offset, edit func(*record.Record)) (record.Batch, error) {
+	r := &t.reader
+	r.Reset(b, record.BatchBytesMax)
+	t.plain = append(t.plain[:0], b[:record.HeaderBytes]...)
+	from := record.HeaderBytes
+	for o, ok := r.Next(&t.rec); ok; o, ok = r.Next(&t.rec) {
+		source := []byte(b)
+		if r.packed {
+			source = r.one
+			from = record.HeaderBytes
+		}
+		encoded := source[from:r.plain.Position()]
+		from = r.plain.Position()
+		if o == at {
+			edit(&t.rec)
+			encoded = withContents(encoded, &t.rec)
+		}
+		t.plain = append(t.plain, encoded...)
+		if len(t.plain) > record.BatchBytesMax {
+			return nil, fmt.Errorf("%w: the records of the batch at offset %d", ErrTooLarge, b.BaseOffset())
+		}
+	}
+	record.Batch(t.plain).SetPacked(record.CodecNone)
+	return t.plain, r.Err()
+}
+
+// withContents returns an encoded record with the key, value and headers of r.
+func withContents(encoded []byte, r *record.Record) []byte {
+	var one record.Builder
+	one.Reset(nil)
+	one.Append(r)
+	place, _ := splitRecord(encoded)
+	_, contents := splitRecord(one.Finish(0, 0)[record.HeaderBytes:])
+	return slices.Concat(binary.AppendVarint(nil, int64(len(place)+len(contents))), place, contents)
+}
+
+// splitRecord divides a valid record after its attributes and the deltas of its timestamp and offset. It drops the length.
+func splitRecord(encoded []byte) (place, contents []byte) {
+	_, n := binary.Varint(encoded)
+	encoded = encoded[n:]
+	end := 1 // the attributes
+	for range 2 {
+		_, n = binary.Varint(encoded[end:])
+		end += n
+	}
+	return encoded[:end], encoded[end:]
 }
 
 // SetAdmit works like the method of Reader.

@@ -66,6 +66,28 @@ func TestThinKeepsHeaderAndChosenRecords(t *testing.T) {
 	}
 }
 
+func TestReplaceChangesOneRecordOfAThinnedBatch(t *testing.T) {
+	var thinner codec.Thinner
+	defer thinner.Close()
+	for c := record.CodecNone; c <= record.CodecZstd; c++ {
+		thinned, _ := thinner.Append(nil, batchToThin(t, c), func(o record.Offset, _ *record.Record) bool { return o%2 == 1 })
+		b, err := thinner.Replace(thinned, 103, func(r *record.Record) { r.Value = []byte("new") })
+		if err != nil || b.Check() != nil || b.Codec() != record.CodecNone || b.NextOffset() != 106 || b.BaseSequence() != 40 {
+			t.Fatalf("codec %d: %v, header %x", c, err, b[:record.HeaderBytes])
+		}
+		var r codec.Reader
+		var rec record.Record
+		var got []string
+		r.Reset(b, 1<<20)
+		for o, ok := r.Next(&rec); ok; o, ok = r.Next(&rec) {
+			got = append(got, fmt.Sprint(o, rec.Timestamp, rec.Key[0], len(rec.Value)))
+		}
+		if want := []string{"101 1001 1 500", "103 1003 3 3", "105 1005 5 500"}; !slices.Equal(got, want) {
+			t.Errorf("codec %d: %q, want %q", c, got, want)
+		}
+	}
+}
+
 func TestThinReportsUnreadableRecords(t *testing.T) {
 	b := batchToThin(t, record.CodecNone)
 	b.SetPacked(record.CodecGzip)

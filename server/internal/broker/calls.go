@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -37,6 +38,8 @@ var (
 	callCleaning = call.New[topicArgs, map[int]answer.Cleaning](call.Broker, "cleaning")
 	// callCompact also requests a pass over them.
 	callCompact = call.New[topicArgs, map[int]answer.Cleaning](call.Broker, "compact")
+	// callErase erases a removed message in the broker's replica.
+	callErase = call.New[eraseArgs, call.NoResult](call.Broker, "erase")
 	// callTierStatus describes the tiered partitions of a topic that the broker leads.
 	callTierStatus = call.New[topicArgs, map[int]answer.Tier](call.Broker, "tier_status")
 	// callTightDisk is Tiering.NoteTightDisk.
@@ -72,6 +75,13 @@ type partitionArgs struct {
 	Topic     string       `json:"topic"`
 	Partition partition.ID `json:"partition,omitempty"`
 	DryRun    bool         `json:"dry_run,omitempty"` // only for callElect
+}
+
+type eraseArgs struct {
+	TopicID   string        `json:"topic_id"`
+	Partition partition.ID  `json:"partition"`
+	Offset    record.Offset `json:"offset"`
+	DryRun    bool          `json:"dry_run,omitempty"`
 }
 
 type ownerArgs struct {
@@ -121,6 +131,9 @@ func (b *Broker) registerCalls() {
 		}),
 		callCompact.Handler(func(_ context.Context, a topicArgs) (map[int]answer.Cleaning, error) {
 			return b.Cleaning().ownStatus(a.Topic, true), nil
+		}),
+		callErase.Handler(func(ctx context.Context, a eraseArgs) (call.NoResult, error) {
+			return nil, b.Cleaning().eraseOwn(ctx, a)
 		}),
 		callTierStatus.Handler(func(_ context.Context, a topicArgs) (map[int]answer.Tier, error) {
 			return b.tiering.OwnStatus(b.topics.Lookup([]byte(a.Topic)).served()), nil

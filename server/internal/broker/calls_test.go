@@ -23,6 +23,7 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callCleaning, topicArgs{"t"}, `{"name":"cleaning","topic":"t"}`)
 	calltest.Command(t, callTierStatus, topicArgs{"t"}, `{"name":"tier_status","topic":"t"}`)
 	calltest.Command(t, callCompact, topicArgs{"t"}, `{"name":"compact","topic":"t"}`)
+	calltest.Command(t, callErase, eraseArgs{"t", 1, 2, true}, `{"name":"erase","topic":"","topic_id":"t","partition":1,"offset":2,"dry_run":true}`)
 	calltest.Command(t, callTightDisk, tiercatalog.DiskReport{Follower: 1, Free: 2, Size: 3}, `{"name":"tight_disk","topic":"","follower":1,"free":2,"size":3}`)
 	calltest.Command(t, callProgress, partitionArgs{Topic: "t"}, `{"name":"progress","topic":"t"}`)
 	calltest.Command(t, callSaveToken, call.NoArgs{}, `{"name":"save_token","topic":""}`)

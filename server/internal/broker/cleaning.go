@@ -70,7 +70,7 @@ func (cl *Cleaning) run(ctx context.Context) error {
 	return nil
 }
 
-// Compact requests a pass over the replicas of a topic, at all brokers that answer.
+// Compact requests a pass over the replicas of a topic. It fails if a broker with a replica does not answer.
 func (cl *Cleaning) Compact(ctx context.Context, t *Topic) *errcode.Error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
@@ -91,8 +91,17 @@ func (cl *Cleaning) Compact(ctx context.Context, t *Topic) *errcode.Error {
 		}
 	}
 	cl.ownStatus(t.Meta.Name, true)
-	askOthers(ctx, cl.peers, callCompact, topicArgs{t.Meta.Name})
-	return nil
+	answers := askOthers(ctx, cl.peers, callCompact, topicArgs{t.Meta.Name})
+	for id := range int(t.Meta.Partitions) {
+		assigned, _ := t.Assignment(id) // a standalone server has none
+		for _, broker := range assigned.Replicas {
+			if _, answered := answers[broker]; !answered && broker != cl.peers.id() {
+				return errcode.New(errcode.BrokerAway, fmt.Sprintf("broker %d did not answer, so its replicas of %s are not compacted", broker, t.Meta.Name),
+					"the other brokers have begun; repeat the request when all brokers run")
+			}
+		}
+	}
+	return cl.eraseLastMessages(ctx, t)
 }
 
 // HasGaps reports whether compaction or deleted messages may have left offsets without records.

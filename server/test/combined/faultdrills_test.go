@@ -107,7 +107,9 @@ func (s *script) leaving(values string, request func() error) change {
 }
 
 var removals = []func(*script) change{
-	func(s *script) change { return s.leaving("a1 a2", s.calling("STREAM.MSG.DELETE.#", object{"seq": 2})) },
+	func(s *script) change {
+		return s.leaving("a1 a2", s.calling("STREAM.MSG.DELETE.#", object{"seq": 2, "no_erase": true}))
+	},
 	func(s *script) change {
 		return s.leaving("b1", s.calling("STREAM.PURGE.#", object{"filter": s.name + ".a"}))
 	},

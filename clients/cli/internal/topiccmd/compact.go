@@ -19,8 +19,8 @@ func (cs *commands) compactCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "compact NAME [--no-wait]", Short: "Run log compaction for a topic now", DisableFlagsInUseLine: true,
 		Long: "Free the space of replaced records in a topic with cleanup=compact, or of removed messages in a stream. The server\n" +
-			"also does this automatically. The command waits for all replicas on running brokers. If you interrupt the command,\n" +
-			"compaction continues.",
+			"also does this automatically. The command waits for all replicas, and fails if one is unavailable, or if an open\n" +
+			"transaction or duplicate.window holds records back. If you interrupt the command, compaction continues.",
 		Args: shell.ArgCount(1, 1), ValidArgsFunction: cs.shell.CompleteTopics,
 		RunE: cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
 			return cs.compactTopic(ctx, c, args[0], !noWait)
@@ -36,7 +36,6 @@ type compactedJSON struct {
 	Done        bool   `json:"done"`
 	BytesBefore int64  `json:"bytes_before"`
 	Bytes       int64  `json:"bytes"`
-	Unanswered  int    `json:"unanswered_replicas,omitempty"` // they may not be cleaned yet
 }
 
 func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name string, wait bool) error {
@@ -47,7 +46,9 @@ func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name 
 	if err != nil {
 		return err
 	}
-	r := compactedJSON{Topic: name, Unanswered: countUnanswered(t)}
+	r := compactedJSON{Topic: name}
+	before := t
+	unanswered := 0
 	_, r.BytesBefore = held(t)
 	pauses := backoff.Backoff{Min: 10 * time.Millisecond, Max: time.Second}
 	for try := 1; wait && !r.Done; try++ {
@@ -58,7 +59,7 @@ func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name 
 		if err != nil {
 			return err
 		}
-		r.Unanswered = max(r.Unanswered, countUnanswered(t)) // a broker that has returned may have missed the request
+		unanswered = max(unanswered, countUnanswered(t)) // a broker that has returned may have forgotten the request
 		r.Done = !slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool {
 			return p.Cleaning != nil && (p.Cleaning.State == "waiting" || p.Cleaning.State == "running")
 		})
@@ -69,10 +70,14 @@ func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name 
 	if n := countOffline(t); wait && n > 0 {
 		return fmt.Errorf("%d partitions of %s are offline, and were not cleaned: %w", n, name, trunkline.ErrUnavailable)
 	}
-	_, r.Bytes = held(t)
-	if r.Unanswered > 0 {
-		cs.shell.Note("Replicas that may not be compacted, because their brokers did not answer: %d. Repeat the command when all brokers run.", r.Unanswered)
+	if unanswered > 0 {
+		return fmt.Errorf("%d replicas of %s may not be compacted, because their brokers did not answer; repeat the command when all brokers run: %w",
+			unanswered, name, trunkline.ErrUnavailable)
 	}
+	if err := heldBack(before, t); wait && err != nil {
+		return err
+	}
+	_, r.Bytes = held(t)
 	switch {
 	case cs.shell.JSON:
 		return cs.shell.PrintJSON(r)
@@ -82,6 +87,22 @@ func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name 
 		_, err = fmt.Fprintf(cs.shell.Out, "started the cleaner for %s\n", name)
 	}
 	return err
+}
+
+// heldBack returns an error if the compaction has skipped records, because of their message ids or an open transaction.
+func heldBack(before, after *trunkline.Topic) error {
+	for id, p := range before.Partitions[:min(len(before.Partitions), len(after.Partitions))] {
+		now := after.Partitions[id]
+		if now.Cleaning != nil && now.Cleaning.Postponed {
+			return fmt.Errorf("the newest records of %s/%d are not compacted, because they are younger than duplicate.window; "+
+				"repeat the command after that time", after.Name, p.Partition)
+		}
+		if p.Log != nil && now.Log != nil && p.Delayed > 0 && now.HighWatermark == p.HighWatermark {
+			return fmt.Errorf("%s/%d is not compacted from offset %d on, because of an open transaction; "+
+				"repeat the command when it has ended, which trunkline transaction ls shows", after.Name, p.Partition, p.HighWatermark)
+		}
+	}
+	return nil
 }
 
 // countUnanswered returns the number of replicas whose cleaning state is unknown.

@@ -185,12 +185,16 @@ func (c call) getMessage(ctx context.Context) (any, *streams.Fault) {
 // deleteMessage answers STREAM.MSG.DELETE.<stream>.
 func (c call) deleteMessage(ctx context.Context) (any, *streams.Fault) {
 	var ask struct {
-		Seq uint64 `json:"seq"`
+		Seq     uint64 `json:"seq"`
+		NoErase bool   `json:"no_erase"`
 	}
 	if fault := c.parse(&ask); fault != nil {
 		return nil, fault
 	}
-	return success{true}, c.streams.DeleteMessage(ctx, c.Client, c.names[0], ask.Seq)
+	if ask.NoErase {
+		return success{true}, c.streams.DeleteMessage(ctx, c.Client, c.names[0], ask.Seq)
+	}
+	return success{true}, c.streams.EraseMessage(ctx, c.Client, c.names[0], ask.Seq)
 }
 
 // noResponders is the status for a subject without subscribers.

@@ -154,9 +154,11 @@ func FurthestBehind(replicas []answer.Cleaning) answer.Cleaning {
 		return answer.Cleaning{State: answer.CleaningIdle}
 	}
 	order := []string{answer.CleaningIdle, answer.CleaningWaiting, answer.CleaningRunning, answer.CleaningFailed}
-	return slices.MaxFunc(replicas, func(a, b answer.Cleaning) int {
+	furthest := slices.MaxFunc(replicas, func(a, b answer.Cleaning) int {
 		return cmp.Or(slices.Index(order, a.State)-slices.Index(order, b.State), cmp.Compare(a.DirtyBytes, b.DirtyBytes), cmp.Compare(b.LastPass, a.LastPass))
 	})
+	furthest.Postponed = slices.ContainsFunc(replicas, func(c answer.Cleaning) bool { return c.Postponed })
+	return furthest
 }
 
 // Problems describes the logs whose last pass has failed.

@@ -120,7 +120,11 @@ func (w *work) look(force bool) (plan compact.Plan, _ *compact.LogState, err err
 		v.Lag = max(v.Lag, w.IDWindow)
 	}
 	plan = w.task.planner.Plan(v, force)
-	w.show(func(s *answer.Cleaning) { s.DirtyBytes = plan.DirtyBytes })
+	isPostponed := v.Lag > w.Rules.Lag && w.task.planner.HasYoungWork(v)
+	w.show(func(s *answer.Cleaning) {
+		s.DirtyBytes = plan.DirtyBytes
+		s.Postponed = isPostponed
+	})
 	return plan, v, nil
 }
 

@@ -24,6 +24,7 @@ type rewritable interface {
 	ReplicaLog
 	Compacts() bool
 	BorrowReserve(ctx context.Context) error
+	DiscardJournal() error
 	Segments() []logdir.SegmentInfo
 	Replace(ctx context.Context, base, next record.Offset, write func(io.Writer) error) error
 }
@@ -124,6 +125,9 @@ func (o *LocalReplica) SaveIDs(ctx context.Context, from record.Offset) error {
 
 // BorrowReserve makes the store release the space that it keeps for a full disk.
 func (o *LocalReplica) BorrowReserve(ctx context.Context) error { return o.log.BorrowReserve(ctx) }
+
+// DiscardJournal deletes the journal, which may have copies of records that the log no longer has.
+func (o *LocalReplica) DiscardJournal() error { return o.log.DiscardJournal() }
 
 func (o *LocalReplica) check() error {
 	closed := o.part.queue.closedBy() != nil

@@ -132,6 +132,15 @@ func (p *Planner) Plan(state *LogState, force bool) (plan Plan) {
 	return plan
 }
 
+// HasYoungWork reports whether sealed segments have work that a pass skips. Call it after Plan.
+func (p *Planner) HasYoungWork(state *LogState) bool {
+	young := state.Segments[len(state.ripe()) : len(state.Segments)-1]
+	if state.Removed == nil {
+		return state.dirtyBytes(young) > 0
+	}
+	return p.garbage(state, young...) > 0
+}
+
 func (p *Planner) watchHorizons(state *LogState) {
 	if len(state.Horizons) == 0 {
 		return

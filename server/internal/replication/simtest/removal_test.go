@@ -158,7 +158,7 @@ func TestFollowerThatCannotStoreRemovalsStillTrims(t *testing.T) {
 			follower.Files().Rename(removed, removed+".away"), vfs.WriteNew(follower.Files(), removed, nil)) != nil {
 			t.Fatal("the files of the follower are not as expected")
 		}
-		scenario.Must(t, nc.PublishRequest("$JS.API.STREAM.MSG.DELETE.S", nats.NewInbox(), []byte(`{"seq":5}`))) // it waits for the follower
+		scenario.Must(t, nc.PublishRequest("$JS.API.STREAM.MSG.DELETE.S", nats.NewInbox(), []byte(`{"seq":5,"no_erase":true}`))) // it waits for the follower
 		testcluster.Await(t, "the follower fails", func() error {
 			if !strings.Contains(follower.Log(), "save the list of removed records") {
 				return errors.New("its log has no such error")

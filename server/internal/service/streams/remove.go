@@ -91,19 +91,52 @@ func removalFault(err error) *Fault {
 	return faultOf(errcode.From(err, errcode.StorageUnavailable))
 }
 
-// DeleteMessage removes one message.
+// DeleteMessage removes one message. Its bytes stay on disk until the log is cleaned.
 func (s *Service) DeleteMessage(ctx context.Context, c *service.Client, stream string, seq uint64) *Fault {
+	t, fault := s.openForDeletion(ctx, c, stream)
+	if fault != nil {
+		return fault
+	}
+	return s.deleteMessage(ctx, t, seq)
+}
+
+// EraseMessage works like DeleteMessage, and also takes the message out of the files of all replicas. It does that for a
+// message that is removed already too, so that a client can repeat an interrupted request.
+func (s *Service) EraseMessage(ctx context.Context, c *service.Client, stream string, seq uint64) *Fault {
+	t, fault := s.openForDeletion(ctx, c, stream)
+	if fault != nil {
+		return fault
+	}
+	id, off := jetstream.PartitionOf(seq), jetstream.OffsetOf(seq)
+	if seq == 0 || int32(id) >= t.Meta.Partitions || len(t.Meta.Stream) == 0 || t.Set.Tier.IsOn { // deleteMessage refuses these
+		return s.deleteMessage(ctx, t, seq)
+	}
+	if err := s.broker.CheckErasure(ctx, t, id); err != nil {
+		return faultOf(err)
+	}
+	fault = s.deleteMessage(ctx, t, seq)
+	if fault != nil && fault.ErrCode != codeNoSequence {
+		return fault
+	}
+	return cmp.Or(faultOf(s.broker.Cleaning().Erase(ctx, t, id, off)), fault)
+}
+
+func (s *Service) openForDeletion(ctx context.Context, c *service.Client, stream string) (*broker.Topic, *Fault) {
 	t, fault := s.openSwept(ctx, c, service.Delete, stream)
 	switch {
 	case fault != nil:
-		return fault
+		return nil, fault
 	case t.Set.Mirror != "":
-		return faultOf(t.Set.CheckWritable(stream))
+		return nil, faultOf(t.Set.CheckWritable(stream))
 	case t.Set.Stream.Config.Sealed:
-		return faultOf(jetstream.Sealed())
+		return nil, faultOf(jetstream.Sealed())
 	case stored(t).Config.DenyDelete:
-		return newFault(500, codeDeleteFailed, "message delete not permitted")
+		return nil, newFault(500, codeDeleteFailed, "message delete not permitted")
 	}
+	return t, nil
+}
+
+func (s *Service) deleteMessage(ctx context.Context, t *broker.Topic, seq uint64) *Fault {
 	id, off := jetstream.PartitionOf(seq), jetstream.OffsetOf(seq)
 	switch _, fault := s.read(ctx, t, id, off); {
 	case fault == ErrNoMessage:

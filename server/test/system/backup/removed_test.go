@@ -44,11 +44,11 @@ func TestRemovedMessagesOfEarlierRunsStayRemoved(t *testing.T) {
 	put("a=1 b=1 c=1 d=1")
 	from.summary("trunkline backup " + dir)
 	put("d=2 e=1")
-	api(t, l, "STREAM.MSG.DELETE.S", `{"seq":2}`)
-	api(t, l, "STREAM.MSG.DELETE.S", `{"seq":6}`)
+	api(t, l, "STREAM.MSG.DELETE.S", `{"seq":2,"no_erase":true}`)
+	api(t, l, "STREAM.MSG.DELETE.S", `{"seq":6,"no_erase":true}`)
 	onDisk := "cat " + source.Data + "/logs/S-0/*.log | grep -ao '[a-e]=[12]' | xargs"
 	from.run(onDisk, 0, "a=1 b=1 c=1 d=1 d=2 e=1")
-	from.run("trunkline topic compact S && "+onDisk, 0, "a=1 c=1 d=2 e=1")
+	from.run("trunkline topic compact S && "+onDisk, 0, "a=1 c=1 d=2")
 	if sum := from.summary("trunkline backup " + dir); sum.Records != 2 || len(sum.Notes) > 0 {
 		t.Errorf("the second run is %+v", sum)
 	}
