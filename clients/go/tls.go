@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"slices"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 )
 
 // demandTLS makes the client refuse connections without TLS, and returns the configuration for changes.
@@ -48,7 +48,7 @@ func WithTLSFirst() Option {
 // WithCAFile demands TLS, and trusts the certificate authorities in a PEM file instead of those of the system.
 func WithCAFile(path string) Option {
 	return func(o *options) {
-		text, err := os.ReadFile(path)
+		text, err := smallfile.Read(path)
 		roots := x509.NewCertPool()
 		switch {
 		case err != nil:
@@ -64,8 +64,8 @@ func WithCAFile(path string) Option {
 // PEM files are read again for each connection, so they may be renewed. If that fails, their first contents are used.
 func WithCertificate(certFile, keyFile string) Option {
 	load := func() (*tls.Certificate, error) {
-		cert, certErr := os.ReadFile(certFile)
-		key, keyErr := os.ReadFile(keyFile)
+		cert, certErr := smallfile.Read(certFile)
+		key, keyErr := smallfile.Read(keyFile)
 		if certErr != nil {
 			return nil, certErr
 		}

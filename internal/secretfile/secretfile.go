@@ -3,8 +3,9 @@ package secretfile
 
 import (
 	"fmt"
-	"os"
 	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 )
 
 // LineBytesMax is the limit for a secret that has none of its own.
@@ -13,7 +14,7 @@ const LineBytesMax = 16 << 10
 // Read returns the first line of a file, without a byte-order mark and the line end. Blanks are part of it. An error
 // names the key of the configuration, and never repeats the content.
 func Read(key, path string, bytesMax int) (string, error) {
-	text, err := os.ReadFile(path)
+	text, err := smallfile.Read(path)
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", key, err)
 	}

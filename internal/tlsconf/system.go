@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 )
 
 // macRoots is the file in which macOS has the public CA certificates.
@@ -22,7 +24,7 @@ func FollowVariables() {
 func trustNamedFiles() {
 	roots := x509.NewCertPool()
 	add := func(path string) bool {
-		text, _ := os.ReadFile(path) // as on Linux, an unreadable file adds nothing
+		text, _ := smallfile.Read(path) // as on Linux, an unreadable file adds nothing
 		return roots.AppendCertsFromPEM(text)
 	}
 	hasAny := add(os.Getenv("SSL_CERT_FILE"))

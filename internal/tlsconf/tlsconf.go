@@ -8,9 +8,10 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
-	"os"
 	"slices"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 )
 
 // Files name the PEM files of one side of a connection.
@@ -79,7 +80,7 @@ func (f Files) readKey() (key []byte, source string, err error) {
 
 // readPEM removes byte order marks. A file that was joined from several can have one before each block.
 func readPEM(path string) ([]byte, error) {
-	text, err := os.ReadFile(path)
+	text, err := smallfile.Read(path)
 	return bytes.ReplaceAll(text, []byte("\ufeff"), nil), err
 }
 

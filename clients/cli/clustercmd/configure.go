@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 )
 
 const configText = `# The configuration of all brokers of trunkline cluster up. Your changes are kept; trunkline-server config show lists the options.
@@ -31,7 +33,7 @@ func (p *plan) configure(env func(string) string) error {
 	if err := os.MkdirAll(folder, 0o700); err != nil { // the server refuses a folder that others may write to
 		return err
 	}
-	text, err := os.ReadFile(p.config)
+	text, err := smallfile.Read(p.config)
 	if errors.Is(err, fs.ErrNotExist) {
 		text = fmt.Appendf(nil, configText, cmp.Or(p.plugins, folder))
 		err = os.WriteFile(p.config, text, 0o600)

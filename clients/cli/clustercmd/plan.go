@@ -18,6 +18,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	"github.com/trunkline-mq/trunkline/internal/dirent"
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 )
 
 const (
@@ -187,7 +188,7 @@ var errForeign = errors.New("it has other files, and no cluster that trunkline c
 
 // readPlan returns the plan that a directory was used with, or nil if it is new or empty.
 func readPlan(dir string) (*plan, error) {
-	text, err := os.ReadFile(filepath.Join(dir, planFile))
+	text, err := smallfile.Read(filepath.Join(dir, planFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		entries, err := os.ReadDir(dir)
 		entries = slices.DeleteFunc(entries, dirent.IsIncidental)

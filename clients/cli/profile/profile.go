@@ -20,6 +20,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 )
 
 // ErrUnknown is the error for a context that does not exist.
@@ -151,7 +153,7 @@ func (s Store) Get(name string) (Context, error) {
 	if err := s.checkSpelling(name); err != nil {
 		return Context{}, err
 	}
-	text, err := os.ReadFile(s.file(name))
+	text, err := smallfile.Read(s.file(name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return Context{}, fmt.Errorf("%w: %s; trunkline context ls lists them", ErrUnknown, name)
 	}
@@ -224,7 +226,7 @@ func (s Store) Select(name string) error {
 
 // Selected returns the name of the selected context, or "".
 func (s Store) Selected() (string, error) {
-	text, err := os.ReadFile(s.selectedFile())
+	text, err := smallfile.Read(s.selectedFile())
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/savedlogin"
 	"github.com/trunkline-mq/trunkline/clients/cli/profile"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
@@ -184,7 +185,7 @@ func savedContext(env func(string) string, name string) (source, error) {
 
 // LocalURL returns the address of the local socket of the broker that has a data directory.
 func LocalURL(dir string) (string, error) {
-	path, err := os.ReadFile(filepath.Join(dir, "local-socket"))
+	path, err := smallfile.Read(filepath.Join(dir, "local-socket"))
 	switch {
 	case errors.Is(err, fs.ErrPermission):
 		return "", fmt.Errorf("%w; run this command as the server's user, or as root", err)

@@ -19,6 +19,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/secretfile"
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 	"github.com/trunkline-mq/trunkline/internal/tlsconf"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
@@ -95,17 +96,17 @@ func natsOptions(c *bridge.Config, purpose string) ([]natsgo.Option, error) {
 		}
 		all = append(all, natsgo.Token(token))
 	case c.Creds != "":
-		all = append(all, natsgo.UserCredentials(c.Creds))
+		all = append(all, credsOption(c.Creds))
 	case c.CredsText != "":
 		all = append(all, natsgo.UserCredentialBytes([]byte(c.CredsText)))
 	case c.NKeyText != "":
-		all = append(all, seedOption(c.NKeyText))
+		all = append(all, seedOption("nkey_text", c.NKeyText))
 	case c.NKey != "":
-		nkey, err := natsgo.NkeyOptionFromSeed(c.NKey)
+		seed, err := smallfile.Read(c.NKey)
 		if err != nil {
 			return nil, fmt.Errorf("nkey %s: %w", c.NKey, err)
 		}
-		all = append(all, nkey)
+		all = append(all, seedOption("nkey "+c.NKey, string(seed)))
 	}
 	if t := c.TLS; t != nil {
 		all = append(all, natsgo.Secure(), tlsOption(t))
@@ -113,12 +114,35 @@ func natsOptions(c *bridge.Config, purpose string) ([]natsgo.Option, error) {
 	return all, nil
 }
 
-// seedOption logs in with the seed of an nkey.
-func seedOption(seed string) natsgo.Option {
+// credsOption logs in with a file of credentials. It reads the file for each connection, so that the file can be renewed.
+func credsOption(path string) natsgo.Option {
+	readJWT := func() (string, error) {
+		text, err := smallfile.Read(path)
+		if err != nil {
+			return "", err
+		}
+		return nkeys.ParseDecoratedJWT(text)
+	}
+	sign := func(nonce []byte) ([]byte, error) {
+		text, err := smallfile.Read(path)
+		if err != nil {
+			return nil, err
+		}
+		pair, err := nkeys.ParseDecoratedNKey(text)
+		if err != nil {
+			return nil, fmt.Errorf("creds %s: %w", path, err)
+		}
+		return pair.Sign(nonce)
+	}
+	return natsgo.UserJWT(readJWT, sign)
+}
+
+// seedOption logs in with the seed of an nkey. source names the seed in errors.
+func seedOption(source, seed string) natsgo.Option {
 	return func(o *natsgo.Options) error {
 		pair, err := nkeys.ParseDecoratedUserNKey([]byte(seed))
 		if err != nil {
-			return fmt.Errorf("nkey_text: %w", err)
+			return fmt.Errorf("%s: %w", source, err)
 		}
 		o.SignatureCB = pair.Sign
 		o.Nkey, err = pair.PublicKey()

@@ -65,7 +65,7 @@ func TestNATSOptionsTakeKeysFromTexts(t *testing.T) {
 			}
 		}
 	}
-	if err := seedOption("hunter2")(new(natsgo.Options)); err == nil || strings.Contains(err.Error(), "hunter2") {
+	if err := seedOption("nkey_text", "hunter2")(new(natsgo.Options)); err == nil || strings.Contains(err.Error(), "hunter2") {
 		t.Errorf("a wrong seed: %v", err)
 	}
 }

@@ -77,6 +77,9 @@ type Options struct {
 
 	Logger    *slog.Logger `json:"-"` // nil: slog.Default()
 	Transport Transport    `json:"-"` // in place of Servers; may be nil
+
+	// ReadFile reads the PEM files, for example with a limit. nil: os.ReadFile.
+	ReadFile func(path string) ([]byte, error) `json:"-"`
 }
 
 // Transport leads to an etcd that another package runs. It must be safe for concurrent use.

@@ -43,7 +43,7 @@ func (o *Options) readTLS() (*tls.Config, error) {
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if o.CAFile != "" {
-		text, err := readPEM(o.CAFile)
+		text, err := o.readPEM(o.CAFile)
 		if err != nil {
 			return nil, fmt.Errorf("read etcd.ca_file: %w", err)
 		}
@@ -52,7 +52,7 @@ func (o *Options) readTLS() (*tls.Config, error) {
 		}
 	}
 	if o.CertFile != "" {
-		cert, certErr := readPEM(o.CertFile)
+		cert, certErr := o.readPEM(o.CertFile)
 		key, keyErr := o.readKey()
 		pair, err := tls.X509KeyPair(cert, key)
 		if err := cmp.Or(certErr, keyErr, err); err != nil {
@@ -67,12 +67,16 @@ func (o *Options) readKey() ([]byte, error) {
 	if o.Key != "" {
 		return []byte(o.Key), nil
 	}
-	return readPEM(o.KeyFile)
+	return o.readPEM(o.KeyFile)
 }
 
 // readPEM removes byte order marks, which OpenSSL ignores.
-func readPEM(path string) ([]byte, error) {
-	text, err := os.ReadFile(path)
+func (o *Options) readPEM(path string) ([]byte, error) {
+	read := o.ReadFile
+	if read == nil {
+		read = os.ReadFile
+	}
+	text, err := read(path)
 	return bytes.ReplaceAll(text, []byte("\ufeff"), nil), err
 }
 

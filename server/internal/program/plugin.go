@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/plugins/auth/oidc"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
@@ -175,6 +176,7 @@ func compose(p *sdk.Plugin, cfg pluginConfig) (err error) {
 		})
 	case "metadata/etcd":
 		cfg.Etcd.Logger = sdk.Logger()
+		cfg.Etcd.ReadFile = smallfile.Read
 		p.Metadata, err = etcd.Open(cfg.Etcd)
 	case "metadata/quorum":
 		cfg.Quorum.Logger = sdk.Logger()

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 	"github.com/trunkline-mq/trunkline/plugins/auth/oidc"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
@@ -118,6 +119,23 @@ func TestCheckRisksCountsTheUsersOfTheDataDirectory(t *testing.T) {
 		var out strings.Builder
 		if code := run(append(args, "-t"), nil, &out); (code == exitOK) != tc.isValid {
 			t.Errorf("%s: -t exits with %d: %s", name, code, &out)
+		}
+	}
+}
+
+func TestCheckRefusesOversizedFiles(t *testing.T) {
+	const endless = "/dev/zero"
+	for _, variables := range []string{
+		"CONFIG=", "CLUSTER_SECRET_FILE=", "ZOOKEEPER_DIGEST_FILE=", "AUTH_ADMIN=root AUTH_ADMIN_PASSWORD_FILE=", "TLS_KEY_FILE=/key TLS_CERT_FILE=",
+	} {
+		env := []string{"TRUNKLINE_CONFIG=" + os.DevNull}
+		for variable := range strings.FieldsSeq(variables + endless) {
+			env = append(env, "TRUNKLINE_"+variable)
+		}
+		var out strings.Builder
+		code := run([]string{"-t"}, env, &out)
+		if code != exitUsage || !strings.Contains(out.String(), smallfile.ErrTooLarge.Error()) {
+			t.Errorf("%s: %d, %s", variables, code, &out)
 		}
 	}
 }

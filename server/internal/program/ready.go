@@ -14,6 +14,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 	"github.com/trunkline-mq/trunkline/server/internal/program/server"
 )
 
@@ -82,7 +83,7 @@ func (f readyFile) remove() error {
 	if !f.isOwn() {
 		return nil
 	}
-	text, err := os.ReadFile(string(f))
+	text, err := smallfile.Read(string(f))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

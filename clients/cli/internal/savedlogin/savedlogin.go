@@ -20,6 +20,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	"github.com/trunkline-mq/trunkline/clients/cli/profile"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
@@ -69,7 +70,7 @@ func (f *File) Load() (*Login, error) {
 	if info.Mode()&0o077 != 0 && runtime.GOOS != "windows" {
 		return nil, fmt.Errorf("login file %s has a secret, and other users have access to it; run chmod 600 on it", f.path)
 	}
-	text, err := os.ReadFile(f.path)
+	text, err := smallfile.Read(f.path)
 	if err != nil {
 		return nil, err
 	}

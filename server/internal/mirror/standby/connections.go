@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -17,6 +16,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/secretfile"
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 	"github.com/trunkline-mq/trunkline/internal/tlsconf"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/bridge/nats"
@@ -101,7 +101,7 @@ func loginOptions(c *bridge.Mirror) (options []trunkline.Option, err error) {
 		secret, err = secretfile.Read("token_file", c.TokenFile, secretfile.LineBytesMax)
 	case c.NKey != "":
 		var text []byte
-		text, err = os.ReadFile(c.NKey)
+		text, err = smallfile.Read(c.NKey)
 		secret = string(text)
 	}
 	switch {

@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 )
 
 // fileName is the name of a configuration file in the standard places.
@@ -58,7 +60,7 @@ type fileReader struct {
 // readFile reads the values in a file. Unknown keys are faults, so that a misspelt setting is noticed. Each fault names
 // its line.
 func (l *loader) readFile(path string) {
-	text, err := os.ReadFile(path)
+	text, err := smallfile.Read(path)
 	if err != nil {
 		l.fault("configuration file: %v; name another with -c", err)
 		return

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 )
 
 // ReadPlugins returns the directory and the third-party plugins that a file names. The environment does not count.
@@ -42,7 +44,7 @@ func (p Pin) Enter(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, err := os.ReadFile(path)
+	text, err := smallfile.Read(path)
 	if err != nil {
 		return nil, err
 	}

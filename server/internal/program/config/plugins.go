@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 )
 
 // Plugins says where third-party plugins are, which of them may be started, and when one is considered broken.
@@ -105,7 +107,7 @@ func readPlugin(name string, node yaml.Node) (Plugin, error) {
 		return p, err
 	}
 	if said.ConfigFile != "" {
-		text, err := os.ReadFile(said.ConfigFile)
+		text, err := smallfile.Read(said.ConfigFile)
 		if err != nil {
 			return p, fmt.Errorf("config_file: %w", err)
 		}

@@ -5,8 +5,8 @@ package server
 import (
 	"bytes"
 	"fmt"
-	"os"
 
+	"github.com/trunkline-mq/trunkline/internal/smallfile"
 	"github.com/trunkline-mq/trunkline/server/internal/cluster"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
@@ -28,7 +28,7 @@ func ReadSecrets(c config.Cluster) (s cluster.Secrets, err error) {
 func readSecret(key, text, path string) (secret []byte, err error) {
 	switch {
 	case path != "":
-		secret, err = os.ReadFile(path)
+		secret, err = smallfile.Read(path)
 		if err != nil {
 			return nil, fmt.Errorf("%s_file: %w", key, err)
 		}
