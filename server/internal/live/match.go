@@ -4,7 +4,27 @@ import (
 	"bytes"
 	"slices"
 	"strings"
+	"sync/atomic"
 )
+
+// Estimates of the memory in bytes.
+const (
+	subBytes      = 128
+	nodeBytes     = 176 // with its place in the parent's map
+	childrenBytes = 256 // for the smallest map
+)
+
+// BytesMax returns by how much the subscription can raise Router.Bytes.
+func (s *Sub) BytesMax() int {
+	return s.ownBytes() + (strings.Count(s.pattern, ".")+1)*(nodeBytes+childrenBytes) + len(s.pattern)
+}
+
+func (s *Sub) ownBytes() int {
+	if s.remote == nil { // the subscriber counts the texts
+		return subBytes
+	}
+	return 2*subBytes + len(s.pattern) + len(s.queueGroup)
+}
 
 // node is a node in the trie of patterns, which has one level for each token.
 type node struct {
@@ -56,13 +76,13 @@ func (m *matches) release() {
 }
 
 // insert adds s to the node of its pattern. It returns true if s is this broker's only subscription with its pattern
-// and queue group.
-func (n *node) insert(s *Sub) (first bool) {
+// and queue group. It adds the bytes of new nodes to memory.
+func (n *node) insert(s *Sub, memory *atomic.Int64) (first bool) {
 	rest, more := s.pattern, true
 	for more {
 		var token string
 		token, rest, more = cutToken(rest)
-		n = n.child(token, !more)
+		n = n.child(token, !more, memory)
 	}
 	s.at = n
 	switch {
@@ -87,7 +107,7 @@ func (n *node) insert(s *Sub) (first bool) {
 
 // child returns the node below n for a token, and creates it if necessary. final means that the token is the last one
 // of its pattern.
-func (n *node) child(token string, final bool) *node {
+func (n *node) child(token string, final bool, memory *atomic.Int64) *node {
 	place := &n.star
 	switch {
 	case token == "*":
@@ -99,15 +119,22 @@ func (n *node) child(token string, final bool) *node {
 		}
 		if n.next == nil {
 			n.next = make(map[string]*node)
+			memory.Add(childrenBytes)
 		}
-		below := &node{parent: n, token: token}
-		n.next[token] = below
+		below := n.newChild(token, memory)
+		n.next[below.token] = below
 		return below
 	}
 	if *place == nil {
-		*place = &node{parent: n, token: token}
+		*place = n.newChild(token, memory)
 	}
 	return *place
+}
+
+// newChild copies the token, because the node may outlast the pattern.
+func (n *node) newChild(token string, memory *atomic.Int64) *node {
+	memory.Add(int64(nodeBytes + len(token)))
+	return &node{parent: n, token: strings.Clone(token)}
 }
 
 func (n *node) queueGroup(name string) *queueGroup {
@@ -120,8 +147,8 @@ func (n *node) queueGroup(name string) *queueGroup {
 }
 
 // remove removes s from its node, and then the nodes that have become empty. It returns true if s was this broker's
-// only subscription with its pattern and queue group.
-func (n *node) remove(s *Sub) (last bool) {
+// only subscription with its pattern and queue group. It subtracts the bytes of the removed nodes from memory.
+func (n *node) remove(s *Sub, memory *atomic.Int64) (last bool) {
 	switch {
 	case s.remote != nil:
 		n.remote = drop(n.remote, s)
@@ -145,7 +172,12 @@ func (n *node) remove(s *Sub) (last bool) {
 			up.rest = nil
 		default:
 			delete(up.next, n.token)
+			if len(up.next) == 0 {
+				up.next = nil
+				memory.Add(-childrenBytes)
+			}
 		}
+		memory.Add(-int64(nodeBytes + len(n.token)))
 		n = up
 	}
 	return last

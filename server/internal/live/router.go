@@ -135,6 +135,7 @@ type Router struct {
 	version atomic.Uint64 // counts changes of the trie
 	count   atomic.Int64  // number of subscriptions in the trie
 	remotes atomic.Int64  // how many of them belong to other brokers
+	memory  atomic.Int64  // bytes of the trie and its subscriptions
 	inboxes inboxes       // has its own lock, under which no other is taken
 
 	mu      sync.RWMutex
@@ -150,6 +151,9 @@ func NewRouter() *Router { return &Router{} }
 // Len returns the number of this broker's subscriptions.
 func (r *Router) Len() int { return int(r.count.Load() - r.remotes.Load()) }
 
+// Bytes estimates the memory of the subscriptions of all brokers, without their subscribers.
+func (r *Router) Bytes() int64 { return r.memory.Load() }
+
 // Add starts the delivery of new messages to s. Call it once per Sub.
 func (r *Router) Add(s *Sub) {
 	r.mu.Lock()
@@ -159,7 +163,7 @@ func (r *Router) Add(s *Sub) {
 	}
 	s.router = r
 	var changed func()
-	if r.root.insert(s) {
+	if r.root.insert(s, &r.memory) {
 		changed = r.recordLocked(Began, s)
 	}
 	r.countLocked(s, 1)
@@ -179,6 +183,7 @@ func (r *Router) countLocked(s *Sub, n int64) {
 		r.remotes.Add(n)
 	}
 	r.count.Add(n)
+	r.memory.Add(n * int64(s.ownBytes()))
 	r.version.Add(1)
 }
 
@@ -207,7 +212,7 @@ func (r *Router) Remove(s *Sub) {
 	r.mu.Lock()
 	var changed func()
 	if s.at != nil {
-		if s.at.remove(s) {
+		if s.at.remove(s, &r.memory) {
 			changed = r.recordLocked(Ended, s)
 		}
 		r.countLocked(s, -1)

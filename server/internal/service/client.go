@@ -1,6 +1,8 @@
 package service
 
 import (
+	"sync/atomic"
+
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 )
@@ -21,6 +23,7 @@ type Client struct {
 	fetches     *fetchSession // nil before the first fetch
 	held        []byte        // the beginning of the next RESTORE or PRODUCE
 	feed        *changeFeed   // nil before the first BACKUP CHANGES
+	subscribed  atomic.Int64  // bytes of its subscriptions; see checkRoom
 }
 
 // Hooks are the calls to a front end while its client publishes.

@@ -43,6 +43,7 @@ type feed struct {
 
 	cursor *topiccursor.Cursor // used by the feed's goroutine; nil until the start position is resolved
 	fault  *errcode.Error      // why Open has not resolved it
+	bytes  int                 // that it counts against the budget until it ends
 }
 
 func (s *Subscription) newFeed(t *broker.Topic) *feed {
@@ -98,6 +99,7 @@ func (f *feed) wake() {
 }
 
 func (f *feed) end() {
+	f.of.count(-f.bytes)
 	f.to.Close()
 	close(f.done)
 }
@@ -218,6 +220,9 @@ func (s *Subscription) followWatched(ctx context.Context, f *feed) feedEnd {
 			case <-again:
 				again = nil
 			case <-r.Topic().Altered():
+				if !f.fit() {
+					return feedOver
+				}
 				r.Grow(s.to.Report)
 				again = nil
 			case <-r.Topic().Gone():

@@ -189,7 +189,7 @@ func (s *Subscription) review() {
 		case err == nil && isClosed(f.revoked):
 			next := s.newFeed(f.topic.Current())
 			next.granted = true
-			s.start(s.putFeed(next), f)
+			s.startNew(next, f)
 		}
 	}
 }

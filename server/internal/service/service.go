@@ -84,6 +84,8 @@ type Service struct {
 	gate       *gate.Gate
 	waitlist   waitlist.List // wakes subscriptions that wait for new records
 	watchers   watchers
+	budget     *budget.Budget // the broker's; nil without one
+	subscribed atomic.Int64   // bytes of all subscriptions; see checkRoom
 	creations  *creations
 	batches    *staging.Area // atomic batches before their commit
 	mirrors    mirrorReports
@@ -106,6 +108,7 @@ func New(o Options) *Service {
 	s.creations = newCreations()
 	s.tuned.Store(&Tuning{})
 	if o.Broker != nil { // tests of live subjects have none
+		s.budget = o.Broker.Budget()
 		s.registerCalls()
 		s.sources = sourcing.NewRunner(o.Broker, o.Logger)
 		s.batches = staging.New(o.Broker.Budget(), o.Logger)
@@ -137,7 +140,7 @@ func (s *Service) Tune(t Tuning) {
 func (s *Service) Sources() *sourcing.Runner { return s.sources }
 
 // Budget returns the broker's budget for memory.
-func (s *Service) Budget() *budget.Budget { return s.opt.Broker.Budget() }
+func (s *Service) Budget() *budget.Budget { return s.budget }
 
 // ErrNotReady replaces a result of Ready that a stranger must not see.
 var ErrNotReady = errors.New("not ready; the server's log has the reason")

@@ -27,7 +27,8 @@ type Subscriber interface {
 	// Refuse passes on an error that a retry cannot cure. It may close the subscription, which otherwise waits for a new
 	// topic with the same name.
 	Refuse(*errcode.Error)
-	// Revoke ends the subscription, because the client has lost the permission for it. It must not block.
+	// Revoke ends the subscription, because the client has lost the permission for it, or the server has no memory for a
+	// new topic. It must not block.
 	Revoke(*errcode.Error)
 	// JoinQueue is called when a topic matches a queue subscription, whose group reads it. It must not block.
 	JoinQueue()
@@ -62,6 +63,7 @@ type Subscription struct {
 
 	mu    sync.Mutex
 	feeds map[string]*feed // the newest of each topic, by its name
+	bytes int              // that it counts against the budget
 
 	stalls stalls
 	turns  tier.Turns
@@ -91,6 +93,9 @@ func (c *Client) Subscribe(r *request.Sub, o SubscribeOptions, to Subscriber) (*
 	}
 	if r.IsBare() && !o.RecordsOnly && address.ValidSubject(name) {
 		s.liveSub = live.NewSub(live.Options{Pattern: name, QueueGroup: r.Queue, Subscriber: to, NotFrom: o.NotFrom})
+	}
+	if err := s.checkRoomForNew(); err != nil {
+		return nil, err
 	}
 	return s, nil
 }
@@ -132,9 +137,18 @@ func (s *Subscription) Match() (topicIDs []string) {
 func (s *Subscription) Open(ctx context.Context, nowMS int64) *errcode.Error {
 	topics := s.matched
 	s.matched = nil
+	s.count(s.ownBytes())  // Subscribe has checked the room
 	if s.ask.Queue != "" { // the group reads them
 		return nil
 	}
+	err := s.openFeeds(ctx, topics, nowMS)
+	if err != nil {
+		s.Close()
+	}
+	return err
+}
+
+func (s *Subscription) openFeeds(ctx context.Context, topics []*broker.Topic, nowMS int64) *errcode.Error {
 	if s.isWhole() { // but it may read subjects of a topic that is not allowed
 		for _, t := range topics {
 			if err := s.topicRefusal(t, s.client.Authorize); err != nil {
@@ -143,7 +157,16 @@ func (s *Subscription) Open(ctx context.Context, nowMS int64) *errcode.Error {
 		}
 	}
 	for _, t := range topics {
-		if s.topicRefusal(t, s.client.refusal) != nil {
+		isWithheld := s.topicRefusal(t, s.client.refusal) != nil
+		bytes := s.bytesOfFeed(t)
+		if isWithheld {
+			bytes = withheldBytes
+		}
+		if err := s.checkRoom(bytes, false); err != nil {
+			return err
+		}
+		s.count(bytes)
+		if isWithheld {
 			s.feeds[t.Meta.Name] = s.withheldFeed(t)
 			continue
 		}
@@ -157,6 +180,7 @@ func (s *Subscription) Open(ctx context.Context, nowMS int64) *errcode.Error {
 			}
 		}
 		f := s.newFeed(t)
+		f.bytes = bytes
 		f.cursor = found
 		f.fault = err
 		s.feeds[t.Meta.Name] = f
@@ -272,11 +296,27 @@ func (s *Subscription) addTopic(t *broker.Topic) {
 	if before != nil && before.topic.Meta.ID == t.Meta.ID {
 		return
 	}
-	if err := s.topicRefusal(t, s.client.refusal); err == nil {
-		s.start(s.putFeed(s.newFeed(t)), before)
-	} else if s.putFeed(s.withheldFeed(t)); s.isWhole() {
+	err := s.topicRefusal(t, s.client.refusal)
+	if err == nil {
+		s.startNew(s.newFeed(t), before)
+		return
+	}
+	if before == nil && !s.grow(withheldBytes) {
+		return
+	}
+	s.putFeed(s.withheldFeed(t))
+	if s.isWhole() {
 		s.to.Report(err)
 	}
+}
+
+// startNew makes a feed the newest of its topic and starts it, if there is memory for it. The caller holds reviewing.
+func (s *Subscription) startNew(f, previous *feed) {
+	if !f.fit() {
+		f.end()
+		return
+	}
+	s.start(s.putFeed(f), previous)
 }
 
 // putFeed makes a feed the newest of its topic, and returns it. The caller holds reviewing.
@@ -336,6 +376,7 @@ func (s *Subscription) Close() {
 		return
 	}
 	close(s.stop)
+	s.countLocked(-s.bytes)
 	feeds := slices.Collect(maps.Values(s.feeds))
 	s.mu.Unlock()
 	for _, f := range feeds {
