@@ -258,6 +258,9 @@ func (p *Producer) Produce(ctx context.Context, address string, m *Message, done
 		r := m.record()
 		return p.core.Produce(ctx, address, &r, completion)
 	}
+	if len(m.Headers) > record.HeadersMax { // the server would refuse the other records of its batch too
+		return fmt.Errorf("%w: %d headers, the server accepts %d", ErrTooLarge, len(m.Headers), record.HeadersMax)
+	}
 	e := encode(m)
 	defer e.release()
 	return p.core.Produce(ctx, address, &e.record, completion)

@@ -73,6 +73,18 @@ func CheckReplyTo(reply []byte, o *Options) *errcode.Error {
 
 // ParseHeaders parses the header block of an HPUB into rec. library is true if a NATS library has sent it.
 func ParseHeaders(block []byte, addr *address.Address, rec *record.Record, library bool) *errcode.Error {
+	const otherLines = 5 // the first and the last line, and the fields of the record
+	if len(block) > record.HeadersMax && bytes.Count(block, []byte{'\n'}) > record.HeadersMax+otherLines {
+		return request.ErrTooManyHeaders
+	}
+	err := parseHeaders(block, addr, rec, library)
+	if err == nil && len(rec.Headers) > record.HeadersMax {
+		return request.ErrTooManyHeaders
+	}
+	return err
+}
+
+func parseHeaders(block []byte, addr *address.Address, rec *record.Record, library bool) *errcode.Error {
 	if library {
 		if err := line.ParseLibraryHeaders(block, rec, addr.HasKey); err != nil {
 			return errcode.From(err, errcode.BadHeaders)

@@ -29,6 +29,10 @@ type BatchRules struct {
 	Record func(*record.Record) *errcode.Error
 }
 
+// ErrTooManyHeaders refuses a new record with more than record.HeadersMax headers.
+var ErrTooManyHeaders = errcode.New(errcode.TooLarge, fmt.Sprintf("a record has more than %d headers", record.HeadersMax),
+	"nothing was written; move the data into the value")
+
 // RecordFault names a refused record.
 type RecordFault struct {
 	Index int32 // in its batch
@@ -164,7 +168,10 @@ func (rules BatchRules) checkRecords(b record.Batch, recordMax, total int) error
 			faults = append(faults, RecordFault{index, err})
 		}
 	}
-	if err := records.Err(); err != nil {
+	switch err := records.Err(); {
+	case errors.Is(err, codec.ErrHeaders):
+		return ErrTooManyHeaders
+	case err != nil:
 		return err
 	}
 	if len(faults) > 0 {

@@ -1,8 +1,12 @@
 package request
 
 import (
+	"bytes"
+	"compress/gzip"
+	"slices"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -19,5 +23,30 @@ func TestCheckBatchSetsAMissingMaxTimestamp(t *testing.T) {
 	}
 	if n := testing.AllocsPerRun(10, func() { _ = (BatchRules{}).checkBatch(t.Context(), b) }); n > 0 {
 		t.Errorf("%v allocations for a batch that has it", n)
+	}
+}
+
+func TestCheckLimitsTheNumberOfHeaders(t *testing.T) {
+	for count, want := range map[int]errcode.Code{record.HeadersMax: "", record.HeadersMax + 1: errcode.TooLarge} {
+		var b record.Builder
+		b.Reset(nil)
+		b.Append(&record.Record{Headers: slices.Repeat([]record.Header{{Key: []byte("a")}}, count)})
+		plain := b.Finish(0, 0)
+		var compressed bytes.Buffer
+		compressed.Write(plain[:record.HeaderBytes])
+		w := gzip.NewWriter(&compressed)
+		_, _ = w.Write(plain[record.HeaderBytes:])
+		_ = w.Close()
+		packed := record.Batch(compressed.Bytes())
+		packed.SetPacked(record.CodecGzip)
+		for _, batch := range []record.Batch{plain, packed} {
+			var got errcode.Code
+			if _, err := (BatchRules{BytesMax: 1 << 20, OpensAll: true}).Check(t.Context(), batch); err != nil {
+				got = err.Code
+			}
+			if got != want {
+				t.Errorf("%d headers with codec %v: got %q", count, batch.Codec(), got)
+			}
+		}
 	}
 }

@@ -48,10 +48,11 @@ type batchReader struct {
 var readers = sync.Pool{New: func() any {
 	r := new(batchReader)
 	r.SetAdmit(admitRecord)
+	r.LimitHeaders()
 	return r
 }}
 
-// admitRecord refuses a record that would need more memory than the largest batch, as one with a million headers does.
+// admitRecord refuses a record that would need more memory than the largest batch.
 func admitRecord(bytes int) error {
 	if bytes > record.BatchBytesMax {
 		return fmt.Errorf("%w: a record needs %d bytes with its headers", codec.ErrTooLarge, bytes)

@@ -90,7 +90,20 @@ func (it *Iterator) fail(why string) (Offset, bool) {
 // HeaderMemory returns the bytes that the list of headers needs for the next record, which can be 24 times its size. It
 // returns 0 for a small or invalid record.
 func (it *Iterator) HeaderMemory() int {
-	const smallBytes, bytesPerHeader = 4 << 10, 48
+	const bytesPerHeader = 48
+	return bytesPerHeader * it.headersOfLarge()
+}
+
+// HeadersMax limits the headers of a new record. It is more than JetStream's 64 KiB of headers can hold. Readers accept
+// any number, because earlier releases had no limit.
+const HeadersMax = 20_000
+
+// HasTooManyHeaders reports whether the next record has more than HeadersMax headers, without decoding them.
+func (it *Iterator) HasTooManyHeaders() bool { return it.headersOfLarge() > HeadersMax }
+
+// headersOfLarge returns the number of headers of the next record, or 0 if the record is small or invalid.
+func (it *Iterator) headersOfLarge() int {
+	const smallBytes = 4 << 10
 	b, _, _ := takeBytes(it.rest)
 	if len(b) <= smallBytes {
 		return 0
@@ -104,7 +117,7 @@ func (it *Iterator) HeaderMemory() int {
 		_, b, _ = takeBytes(b)
 	}
 	count, _ := varint(b)
-	return bytesPerHeader * int(min(max(count, 0), int64(len(b)/2)))
+	return int(min(max(count, 0), int64(len(b)/2)))
 }
 
 // take parses the fields of a record from b and returns its age and offset delta.

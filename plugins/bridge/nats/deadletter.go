@@ -10,6 +10,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/topicsetting"
 )
 
@@ -113,10 +114,11 @@ func (d *deadLetters) store(ctx context.Context, m *trunkline.Message, source st
 func split(m *trunkline.Message, added []trunkline.Header, bytesMax int) []*trunkline.Message {
 	const partHeaderBytes = 64
 	whole := trunkline.Message{Key: m.Key, Value: m.Value, Timestamp: m.Timestamp, Headers: slices.Concat(m.Headers, added)}
-	if bytesBound(&whole) <= bytesMax {
+	hasTooManyHeaders := len(whole.Headers) >= record.HeadersMax // a part gets one more
+	if bytesBound(&whole) <= bytesMax && !hasTooManyHeaders {
 		return []*trunkline.Message{&whole}
 	}
-	if bytesBound(&whole)-len(m.Value) > bytesMax/2 {
+	if bytesBound(&whole)-len(m.Value) > bytesMax/2 || hasTooManyHeaders {
 		block, _ := line.AppendHeaders(nil, toRecord(m), line.HeaderOptions{Library: true})
 		whole.Headers = append(added, trunkline.Header{Name: headerHeaderBytes, Value: strconv.AppendInt(nil, int64(len(block)), 10)})
 		path := headerOf(&trunkline.Record{Headers: m.Headers}, headerPath)

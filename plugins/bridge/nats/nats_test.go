@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"log/slog"
+	"slices"
 	"testing"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 func TestHasPassed(t *testing.T) {
@@ -214,5 +216,13 @@ func TestFlowCountsItsRate(t *testing.T) {
 	f.fail(errors.New("away"))
 	if st := f.status(); st.Rate != 10 || st.State != bridge.StateWaiting || st.Error != "away" {
 		t.Errorf("%+v", st)
+	}
+}
+
+func TestSplitMovesTooManyHeadersIntoTheValue(t *testing.T) {
+	m := &trunkline.Message{Headers: slices.Repeat([]trunkline.Header{{Name: "a"}}, record.HeadersMax)}
+	parts := split(m, []trunkline.Header{{Name: "added"}}, 1<<20)
+	if len(parts) != 1 || len(parts[0].Headers) > 10 || bytes.Count(parts[0].Value, []byte("a:")) != record.HeadersMax {
+		t.Errorf("%d parts, of which the first has %d headers", len(parts), len(parts[0].Headers))
 	}
 }

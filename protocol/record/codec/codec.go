@@ -24,6 +24,8 @@ var (
 	ErrUnpack = errors.New("batch cannot be unpacked")
 	// ErrTooLarge says that a record, or all records of a batch together, unpack to more than the limit.
 	ErrTooLarge = errors.New("batch unpacks to more than the limit")
+	// ErrHeaders says that a record has too many headers; see Reader.LimitHeaders.
+	ErrHeaders = errors.New("record has too many headers")
 )
 
 const (
@@ -65,6 +67,8 @@ type Reader struct {
 	finished bool
 	err      error
 	admit    func(recordBytes int) error // may be nil
+
+	limitsHeaders bool
 }
 
 // Reset starts reading b. recordMax limits the key, value and headers of a record together; BatchLimit limits the whole
@@ -93,6 +97,9 @@ func (r *Reader) Reset(b record.Batch, recordMax int) {
 // batch, and Err wraps it.
 func (r *Reader) SetAdmit(admit func(recordBytes int) error) { r.admit = admit }
 
+// LimitHeaders makes the reader refuse a record with more than record.HeadersMax headers, until Close.
+func (r *Reader) LimitHeaders() { r.limitsHeaders = true }
+
 // Packed reports whether the batch is compressed, so that reading takes time.
 func (r *Reader) Packed() bool { return r.packed }
 
@@ -114,7 +121,7 @@ func (r *Reader) Close() {
 // bytes in rec are valid until the next call of any method. Those of an uncompressed batch alias it.
 func (r *Reader) Next(rec *record.Record) (record.Offset, bool) {
 	if !r.packed {
-		if r.admit != nil && !r.admitHeaders(0) {
+		if (r.admit != nil || r.limitsHeaders) && !r.admitHeaders(0) {
 			return 0, false
 		}
 		return r.plain.Next(rec)
@@ -135,7 +142,7 @@ func (r *Reader) Next(rec *record.Record) (record.Offset, bool) {
 		return r.fail(err)
 	}
 	r.plain.Reset(r.one)
-	if r.admit != nil && !r.admitHeaders(len(r.one)) {
+	if (r.admit != nil || r.limitsHeaders) && !r.admitHeaders(len(r.one)) {
 		return 0, false
 	}
 	o, ok := r.plain.Next(rec)
@@ -154,7 +161,12 @@ func (r *Reader) Next(rec *record.Record) (record.Offset, bool) {
 
 // admitHeaders reports whether the next record may be decoded. It has so many unpacked bytes already.
 func (r *Reader) admitHeaders(unpacked int) bool {
-	if bytes := r.plain.HeaderMemory(); bytes > pieceBytes && r.err == nil {
+	bytes := r.plain.HeaderMemory()
+	switch {
+	case bytes <= pieceBytes || r.err != nil:
+	case r.limitsHeaders && r.plain.HasTooManyHeaders():
+		r.fail(ErrHeaders)
+	case r.admit != nil:
 		if err := r.admit(unpacked + bytes); err != nil {
 			r.fail(err)
 		}
