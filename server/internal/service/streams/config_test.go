@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 )
 
 func decode[T any](t *testing.T, text string) (c T) {
@@ -95,6 +96,27 @@ func TestConsumerSettings(t *testing.T) {
 		set := c.settings()
 		if err := set.Check(); err != nil || c.check() != nil || set.Records.Filter != want || set.Share != group.ShareRecords {
 			t.Errorf("%s: %+v, %v", text, set, err)
+		}
+	}
+}
+
+func TestCheckSizeRefusesAStreamThatCannotBeStored(t *testing.T) {
+	large := strings.Repeat("x", 1_000_000)
+	for name, row := range map[string]struct {
+		config    StreamConfig
+		isRefused bool
+	}{
+		"a long description": {StreamConfig{Description: large[:400_000]}, false},
+		"description":        {StreamConfig{Description: large}, true},
+		"metadata":           {StreamConfig{Metadata: map[string]string{"k": large}}, true},
+		"escaped metadata":   {StreamConfig{Metadata: map[string]string{"k": strings.Repeat("\x01", 100_000)}}, true},
+		"transform":          {StreamConfig{Transform: &setting.Transform{Source: ">", Destination: large + ".>"}}, true},
+		"subjects":           {StreamConfig{Subjects: []string{large[:300_000]}}, true},
+	} {
+		row.config.Name = "S"
+		fault := new(Service).checkStream(&row.config)
+		if (fault != nil) != row.isRefused || fault != nil && fault.ErrCode != codeInvalidConfig {
+			t.Errorf("%s: %.200v", name, fault)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -128,6 +129,9 @@ func orElse[T comparable](v *T, value T) {
 
 // check refuses what topics cannot do.
 func (c *StreamConfig) check() *Fault {
+	if fault := c.checkSize(); fault != nil {
+		return fault
+	}
 	invalid := func(text string) *Fault { return newFault(500, codeInvalidConfig, text) }
 	switch {
 	case address.ValidPlainTopic(c.Name) != nil || strings.Contains(c.Name, "."):
@@ -163,6 +167,20 @@ func (c *StreamConfig) check() *Fault {
 		}
 	}
 	return cmp.Or(c.checkStorage(), c.checkSources(), c.checkTransform(), c.checkRepublish())
+}
+
+// streamBytesMax limits a stored configuration. It leaves room for the topic's other fields in one value of the metadata store.
+const streamBytesMax = metadata.ValueBytesMax - 64<<10
+
+// checkSize refuses a configuration that the metadata store cannot hold. The topic's settings repeat the subjects.
+func (c *StreamConfig) checkSize() *Fault {
+	config, _ := json.Marshal(c)            // cannot fail: it was read from JSON
+	subjects, _ := json.Marshal(c.Subjects) // cannot fail: texts
+	if bytes := len(config) + len(subjects); bytes > streamBytesMax {
+		return newFault(500, codeInvalidConfig, fmt.Sprintf("the stream configuration needs %d bytes, and at most %d can be stored: "+
+			"shorten its description, metadata, subjects, sources or transforms", bytes, streamBytesMax))
+	}
+	return nil
 }
 
 // isUnstorable reports whether a subject would change in the topic's setting, which joins the subjects with commas.
@@ -302,11 +320,11 @@ func configOf(t *broker.Topic) StreamConfig {
 		c.MaxMsgSize = int64(t.Set.MessageBytes)
 	}
 	if t.Meta.Partitions > 1 {
-		metadata := map[string]string{partitionsKey: strconv.Itoa(int(t.Meta.Partitions))}
+		entries := map[string]string{partitionsKey: strconv.Itoa(int(t.Meta.Partitions))}
 		for k, v := range c.Metadata {
-			metadata[k] = v
+			entries[k] = v
 		}
-		c.Metadata = metadata
+		c.Metadata = entries
 	}
 	return c
 }
