@@ -90,7 +90,7 @@ var advice = map[Code]Advice{
 	NotSupported: {"The request is valid, but this server does not support it.",
 		"Remove the unsupported part of the request, or upgrade to a version that supports it."},
 	TooLarge: {"A record (key, value and headers together) or a PRODUCE batch exceeds the topic's message.bytes. " +
-		"The error also occurs if a transaction exceeds its limits.",
+		"The error also occurs if a record has more than 20,000 headers, or if a transaction exceeds its limits.",
 		"Send smaller records, or raise the topic's message.bytes. For PUB and HTTP, limits.payload must also be large enough. No batch may exceed 65 MiB."},
 	OffsetOutOfRange: {"The offset is beyond the end of the log, or it is below the log start because retention or a trim deleted its record.",
 		"Continue from @earliest or @latest. If the offset is above the end, the topic was probably deleted and created again."},
@@ -126,7 +126,8 @@ var advice = map[Code]Advice{
 		"The error also occurs if a new cluster cannot create topics yet, because fewer than cluster.size brokers have joined.",
 		"To check whether your earlier attempt took effect, run trunkline topic ls. Then retry. If the error persists, " +
 			"the server's log gives the reason. In a cluster, start the metadata store, or the missing brokers."},
-	LimitExceeded: {"A limit of the server is reached: connections, subscriptions, automatically created topics, or pending requests of a connection.",
+	LimitExceeded: {"A limit of the server is reached: connections, subscriptions, groups, automatically created topics, " +
+		"or pending requests of a connection.",
 		"The message names the limit and its value. Reduce your usage, or raise the limit in the configuration."},
 	SlowConsumer: {"The client accepted no data for limits.write_deadline, or more than limits.pending of live messages were queued for it.",
 		"Read faster, or subscribe to fewer subjects. After a reconnect, you can resume a topic subscription at the next offset, but live messages are lost."},

@@ -133,7 +133,7 @@ func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result ba
 			return result, fault
 		}
 	}
-	g, _, fault := c.groups.ensure(ctx, meta)
+	g, _, fault := c.groups.ensureCopy(ctx, meta)
 	if fault != nil {
 		return result, fault
 	}

@@ -69,6 +69,7 @@ func New(o Options, part Partition, host txnrun.Host) *Coordinator {
 	env.describeTransaction = o.DescribeTransaction
 	env.topics = servedTopics{o.Broker.Topics()}
 	env.metadata = o.Broker.Metadata
+	env.budget = o.Broker.Budget()
 	groups := newRegistry(env)
 	load := &loader{
 		env:     env,

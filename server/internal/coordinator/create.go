@@ -125,6 +125,13 @@ func (c *Coordinator) alterGroup(ctx context.Context, g *Group, next catalog.Gro
 	if fault != nil {
 		return fault
 	}
+	changed := catalog.Group{Name: name, Settings: set.Text(), Consumer: meta.Consumer}
+	if consumer != nil {
+		changed.Consumer = consumer
+	}
+	if fault := c.groups.checkRoom(name, c.groups.bytesOf(&changed)-c.groups.bytesOf(&meta)); fault != nil {
+		return fault
+	}
 	resume, fault := g.progress.prepareFilter(ctx, set.Records.Patterns())
 	defer resume()
 	if fault != nil {

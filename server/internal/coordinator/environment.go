@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/statelog"
@@ -26,6 +27,7 @@ import (
 type environment struct {
 	partition Partition
 	broker    *broker.Broker
+	budget    *budget.Budget // the broker's; may be nil
 	topics    topicFinder
 	metadata  func(context.Context) (metadata.Store, error) // the method of the broker
 	subjects  *subjectindex.Set

@@ -18,6 +18,8 @@ type groupIndex struct {
 	used        topicIndex              // of unbound
 	withLetters groupSet                // those with a topic for dead letters
 	stored      int                     // how many are not volatile
+	sizes       map[*Group]int64        // bytesOf each group, as it was added
+	bytes       int64                   // the sum of sizes
 }
 
 type groupSet = map[*Group]bool
@@ -47,6 +49,8 @@ func (x *groupIndex) add(g *Group) {
 	if !g.meta.Volatile {
 		x.stored++
 	}
+	put(&x.sizes, g, g.registry.bytesOf(&g.meta))
+	x.bytes += x.sizes[g]
 	if g.set.Records.DeadLetter != "" {
 		put(&x.withLetters, g, true)
 	}
@@ -69,6 +73,8 @@ func (x *groupIndex) remove(g *Group) {
 	if !g.meta.Volatile {
 		x.stored--
 	}
+	x.bytes -= x.sizes[g]
+	delete(x.sizes, g)
 	delete(x.withLetters, g)
 	delete(x.unbound, g)
 	x.used.set(g, nil)

@@ -118,7 +118,7 @@ func (c *Coordinator) followGroup(ctx context.Context, from *backup.Group) (diff
 		return false, fault
 	}
 	c.env.keepFailed(from.Name, &set)
-	g, created, fault := c.groups.ensure(ctx, catalog.Group{Name: from.Name, Settings: set.Text(), Consumer: from.Consumer, Transient: from.Transient})
+	g, created, fault := c.groups.ensureCopy(ctx, catalog.Group{Name: from.Name, Settings: set.Text(), Consumer: from.Consumer, Transient: from.Transient})
 	if fault != nil {
 		return false, fault
 	}

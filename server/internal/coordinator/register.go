@@ -25,10 +25,26 @@ func (r *registry) ensure(ctx context.Context, meta catalog.Group) (_ *Group, cr
 
 // ensureAt works like ensure, but a new group has the positions of start.
 func (r *registry) ensureAt(ctx context.Context, meta catalog.Group, start group.Seek) (_ *Group, created bool, _ *errcode.Error) {
-	name := meta.Name
-	if g, err := r.find(ctx, name); err == nil || err.Code != errcode.UnknownGroup {
+	if g, err := r.find(ctx, meta.Name); err == nil || err.Code != errcode.UnknownGroup {
 		return g, false, err
 	}
+	if fault := r.checkRoom(meta.Name, r.bytesOf(&meta)); fault != nil {
+		return nil, false, fault
+	}
+	return r.create(ctx, meta, start)
+}
+
+// ensureCopy works like ensure for a group that is stored already, here or elsewhere, so that it needs no room.
+func (r *registry) ensureCopy(ctx context.Context, meta catalog.Group) (_ *Group, created bool, _ *errcode.Error) {
+	if g, err := r.find(ctx, meta.Name); err == nil || err.Code != errcode.UnknownGroup {
+		return g, false, err
+	}
+	return r.create(ctx, meta, group.Seek{})
+}
+
+// create adds a group that was not found. It returns another group with that name if another request was faster.
+func (r *registry) create(ctx context.Context, meta catalog.Group, start group.Seek) (_ *Group, created bool, _ *errcode.Error) {
+	name := meta.Name
 	if _, fault := checkSettings(&meta); fault != nil {
 		return nil, false, fault
 	}

@@ -112,7 +112,7 @@ func (r *registry) findStored(ctx context.Context, name string) (*Group, *errcod
 	if i < 0 {
 		return nil, fault
 	}
-	g, _, fault = r.ensure(ctx, stored[i])
+	g, _, fault = r.ensureCopy(ctx, stored[i])
 	if fault != nil {
 		return nil, fault
 	}

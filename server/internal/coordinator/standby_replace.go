@@ -36,7 +36,7 @@ func (c *Coordinator) Replace(ctx context.Context, from *mirroring.Replacement) 
 	if local, isMirrored := cutMirrored(meta.Consumer); isMirrored { // the source has copied the consumer from NATS
 		meta.Consumer = local
 	}
-	g, _, fault := c.groups.ensure(ctx, meta)
+	g, _, fault := c.groups.ensureCopy(ctx, meta)
 	if fault != nil {
 		return fault
 	}

@@ -27,6 +27,9 @@ type KafkaGroup = coordinator.KafkaGroup
 // ErrLoading is the cause of errors while this broker loads the groups.
 var ErrLoading = coordinator.ErrLoading
 
+// ErrNoRoom is the cause of the refusal of a new group for which there is no memory.
+var ErrNoRoom = coordinator.ErrNoRoom
+
 // ErrOtherProtocol is the cause of errors while a group switches between Kafka's protocols.
 var ErrOtherProtocol = coordinator.ErrOtherProtocol
 

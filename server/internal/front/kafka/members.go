@@ -42,6 +42,9 @@ func (c *conn) groupCode(outcome classicgroup.Code, err *errcode.Error, unknown 
 		return kerr.CoordinatorLoadInProgress.Code
 	case errors.Is(err, service.ErrLoading):
 		return kerr.CoordinatorLoadInProgress.Code
+	case errors.Is(err, service.ErrNoRoom):
+		c.logGroupFailure(err)
+		return kerr.GroupMaxSizeReached.Code
 	}
 	known := groupCodes[err.Code]
 	if known == nil || known == kerr.UnsupportedVersion || known == kerr.InvalidRequest { // the responses have no text

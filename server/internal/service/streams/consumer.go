@@ -3,6 +3,7 @@ package streams
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -220,6 +221,8 @@ func (s *Service) makeConsumer(ctx context.Context, client *service.Client, t *b
 			return nil // another client was faster
 		}
 		return badConsumer(10013, "consumer name already in use")
+	case errors.Is(err, coordinator.ErrNoRoom):
+		return badConsumer(10026, "maximum consumers limit reached: "+err.Text())
 	}
 	return faultOf(err)
 }
