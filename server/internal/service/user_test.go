@@ -93,3 +93,27 @@ func passwordLogin(t *testing.T, user string) gate.Login {
 	}
 	return as
 }
+
+func TestHTTPPortForMonitoringRefusesOtherMachinesOnceThereAreUsers(t *testing.T) {
+	const near, far = "127.0.0.1:1", "192.0.2.1:1"
+	admin := access.NewSet(&access.User{Name: "root", Admin: true})
+	refusal := errcode.New(errcode.NotAllowed, "the server has no TLS", "")
+	for name, row := range map[string]struct {
+		users     *access.Set
+		refusal   *errcode.Error
+		from      string
+		isRefused bool
+	}{
+		"no users":        {access.NewSet(), refusal, far, false},
+		"users":           {admin, refusal, far, true},
+		"this machine":    {admin, refusal, near, false},
+		"made for logins": {admin, nil, far, false},
+	} {
+		s := New(Options{Logger: slog.New(slog.DiscardHandler)})
+		s.tuned.Store(&Tuning{FirstUserRefusal: row.refusal})
+		s.gate.Update(row.users, "")
+		if err := s.CheckHTTPClient(row.from); (err != nil) != row.isRefused {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
