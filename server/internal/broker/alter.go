@@ -22,6 +22,8 @@ type Alteration struct {
 	Partitioner string         // empty: no change
 	Partitions  int32          // 0: no change
 	Chosen      ChosenReplicas // of the new partitions
+	// StrandsKeys also lets the keys of a compacted topic move, although their earlier records then stay for ever.
+	StrandsKeys bool
 	// AcceptReorder allows keys to move to other partitions, where their new records are not ordered with earlier ones.
 	AcceptReorder bool
 	AcceptDelete  bool            // tier=off may delete the uploaded records
@@ -138,7 +140,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if err := b.provisioner.checkChosen(ctx, store, &t.Meta, a.Chosen); err != nil {
 		return err
 	}
-	next, err := b.partitioners().replan(ctx, t, a)
+	next, err := b.partitioners().replan(ctx, t, a, &set)
 	if err != nil || a.DryRun {
 		return err
 	}

@@ -96,3 +96,29 @@ func TestAlterTopicKeepsHistoryAndPauseOfTieredTopic(t *testing.T) {
 		})
 	}
 }
+
+func TestAlterTopicMovesNoKeysOfCompactedRecords(t *testing.T) {
+	compact := changing("cleanup=compact")
+	for name, row := range map[string]struct {
+		change  Alteration
+		isEmpty bool
+		want    errcode.Code
+	}{
+		"growth":            {Alteration{Settings: compact, Partitions: 3}, false, errcode.BadSetting},
+		"partitioner":       {Alteration{Settings: compact, Partitioner: partition.KindCRC32}, false, errcode.BadSetting},
+		"same partitioner":  {Alteration{Settings: compact, Partitioner: pluginpool.DefaultPartitioner}, false, ""},
+		"no records":        {Alteration{Settings: compact, Partitions: 3}, true, ""},
+		"by a Kafka client": {Alteration{Settings: compact, Partitions: 3, StrandsKeys: true}, false, ""},
+	} {
+		runRow(t, name, func(f *fixture) {
+			f.create("")
+			if row.isEmpty {
+				_, err := Trim(f.Context(), f.part(0), 3)
+				f.must(err)
+			}
+			row.change.AcceptReorder = true
+			f.wantCode(f.AlterTopic(f.Context(), "t", row.change), row.want)
+			equal(f, "is changed", f.topic().Set.IsCompacted(), row.want == "")
+		})
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -45,8 +46,8 @@ func (pt *partitioners) plan(ctx context.Context, topic, by string, partitions i
 	return next, pt.requireEverywhere(ctx, by)
 }
 
-// replan returns the topic's plan after the alteration a, which may be the present one.
-func (pt *partitioners) replan(ctx context.Context, t *Topic, a Alteration) (nextPlan, error) {
+// replan returns the topic's plan after the alteration a, which may be the present one. set has the next settings.
+func (pt *partitioners) replan(ctx context.Context, t *Topic, a Alteration, set *setting.Topic) (nextPlan, error) {
 	now := nextPlan{Plan: t.Meta.Plan}
 	by := cmp.Or(a.Partitioner, now.By())
 	count := cmp.Or(a.Partitions, t.Meta.Partitions)
@@ -71,7 +72,34 @@ func (pt *partitioners) replan(ctx context.Context, t *Topic, a Alteration) (nex
 	if next.Kind == partition.KindCalled {
 		next.reference.Since = next.Version
 	}
+	mayStrand := a.StrandsKeys || a.needsMirror || isInternal(t.Meta.Name) // a mirror follows its source, and groups do not move
+	if set.IsCompacted() && !mayStrand {
+		if err := checkNoKeyIsStranded(ctx, t, next); err != nil {
+			return now, err
+		}
+	}
 	return next, pt.mayMove(ctx, t, next, a.AcceptReorder)
+}
+
+// checkNoKeyIsStranded refuses to move the keys of a compacted topic with records. Each partition is compacted alone, so
+// neither a new value nor a tombstone would remove a key's record from its old partition.
+func checkNoKeyIsStranded(ctx context.Context, t *Topic, next nextPlan) error {
+	hasOtherAnswers := next.Kind == partition.KindCalled && next.movesKeys && next.Partitions > 1
+	if t.Meta.Plan.Places(next.Plan) && !hasOtherAnswers {
+		return nil
+	}
+	for id := range partition.ID(t.Meta.Partitions) {
+		p, fault := t.present(ctx, id)
+		if fault != nil {
+			return fault
+		}
+		if p.Log().Stats().LogStart < p.HighWatermark() {
+			return errcode.New(errcode.BadSetting,
+				fmt.Sprintf("topic %s is compacted and has records, so keys that move to other partitions would keep their old values", t.Meta.Name),
+				"create another topic with the new partitions or partitioner, and publish the records to it")
+		}
+	}
+	return nil
 }
 
 // mayMove returns an error with the number of recent keys that a plan would move, unless that is accepted.
@@ -90,9 +118,6 @@ func (pt *partitioners) mayMove(ctx context.Context, t *Topic, next nextPlan, ac
 	default:
 		what = fmt.Sprintf("%d of %d recent keys of %s (%d%%) would move to other partitions, out of order with their earlier records",
 			moved, keys.Len(), t.Meta.Name, (200*moved+keys.Len())/(2*keys.Len()))
-	}
-	if t.Set.IsCompacted() {
-		what += "; compaction never removes the records that such a key leaves in its old partition"
 	}
 	return errcode.New(errcode.BadSetting, what, "add the setting accept_reorder=true to accept that")
 }

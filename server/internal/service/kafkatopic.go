@@ -122,7 +122,9 @@ func (a topicAdmin) addPartitions(ctx context.Context, r AddPartitions) *errcode
 		return err
 	}
 	grow := func(dryRun bool) *errcode.Error {
-		failure := a.broker.AlterTopic(ctx, r.Name, broker.Alteration{Partitions: r.Partitions, Chosen: r.Assignment, AcceptReorder: true, DryRun: dryRun})
+		// Kafka's protocol has no consent, and its brokers add partitions to any topic.
+		change := broker.Alteration{Partitions: r.Partitions, Chosen: r.Assignment, AcceptReorder: true, StrandsKeys: true, DryRun: dryRun}
+		failure := a.broker.AlterTopic(ctx, r.Name, change)
 		return withCause(metadataError(failure), ErrPartitionCount)
 	}
 	if !r.DryRun && a.holdsBalancing(r.Assignment) {

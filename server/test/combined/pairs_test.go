@@ -66,7 +66,10 @@ var features = []feature{
 	{name: "Memory storage", isUsed: ofKind(func(k *kind) bool { return k.volatile }), refusals: untiered("memory", electing, "one replica")},
 	{name: "Transactions", isUsed: usedBy("text commit", "Kafka commit", "late Kafka commit")},
 	{name: "Tiered storage", isUsed: ofKind(isTiered)},
-	{name: "Compaction", isUsed: ofKind(func(k *kind) bool { return k.limits.Compacted }), refusals: untiered("compact")},
+	{
+		name: "Compaction", isUsed: ofKind(func(k *kind) bool { return k.limits.Compacted }),
+		refusals: untiered("compact", addingPartitions, "compacted and has records"),
+	},
 	{
 		name: "Stream with `max_msgs`", isUsed: ofKind(func(k *kind) bool { return k.limits.Messages > 0 }),
 		refusals: untiered(exactStream, addingPartitions, "max_msgs"),

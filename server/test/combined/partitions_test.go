@@ -149,5 +149,8 @@ func addPartition(c *call) error {
 	t.repeatable = nil
 	c.doubtful = true // until all brokers use the new partition
 	c.settle()
+	if t.kind.limits.Compacted { // its logs were empty, so the step does not count for the pairs
+		return errNothingToDo
+	}
 	return nil
 }
