@@ -226,6 +226,9 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 		meta.Partitions = b.Creation().Partitions
 	}
 	meta.Epochs = make([]record.Epoch, meta.Partitions)
+	inherited := n.defaults.Without(n.Given...)
+	meta.DefaultTime = inherited["retention.time"]
+	meta.DefaultBytes = inherited["retention.bytes"]
 	if n.Adopt {
 		engine, err := b.plugins.source.Engine(ctx, meta.Storage)
 		if err == nil {

@@ -97,6 +97,9 @@ type History struct {
 	Early bool `json:"early,omitempty"`
 	// Pinned means that a single replica was chosen, so the topic does not become Early when its server founds a cluster.
 	Pinned bool `json:"pinned,omitempty"`
+	// DefaultTime and DefaultBytes are the limits of retention that the topic got from topics.defaults, or empty.
+	DefaultTime  string `json:"default_time,omitempty"`
+	DefaultBytes string `json:"default_bytes,omitempty"`
 	// Transactions is set, for good, before a log of the topic gets its first transaction.
 	Transactions bool `json:"transactions,omitempty"`
 	Tier         Tier `json:"tier,omitzero"`

@@ -15,7 +15,6 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/format"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -147,12 +146,6 @@ func (cs *commands) enableSchedules(ctx context.Context, c *trunkline.Client, ar
 	default:
 		if err := checkSchedulable(ctx, c, args[0]); err != nil {
 			return err
-		}
-		isEnabled := config["allow_msg_schedules"] == true
-		if age := maxAge(config); !isEnabled && age == setting.Defaults().RetentionTime {
-			return fmt.Errorf("%s has the default retention of %s, which would end its repeating schedules; "+
-				"choose another one first, as in trunkline topic alter %s --set retention.time=-1",
-				args[0], address.FormatDuration(age), errcode.Quote(args[0]))
 		}
 	}
 	var subjects []string

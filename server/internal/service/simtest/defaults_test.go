@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -208,5 +209,25 @@ func TestDefaultMinInSyncFollowsTheReplicas(t *testing.T) {
 			scenario.Ask(t, b, "TOPIC "+row[0], "+OK")
 			wantSettings(t, b, "t", "min.insync="+row[1])
 		}
+	})
+}
+
+func TestSchedulesAreRefusedUnderADefaultRetentionThatHasChanged(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{Alone: true, Config: "topics: {defaults: {retention.time: 1d}}"})
+		b := c.Brokers[0]
+		scenario.Ask(t, b, "TOPIC CREATE S subjects=s.>", "+OK")
+		b.Stop()
+		c.SetConfig("")
+		b.Start()
+		js, err := scenario.NewJetStream(scenario.DialNATS(t, b))
+		scenario.Must(t, err)
+		config := jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}, MaxAge: 24 * time.Hour, AllowMsgSchedules: true}
+		if _, err := js.UpdateStream(t.Context(), config); err == nil || !strings.Contains(err.Error(), "default retention of 1d") {
+			t.Errorf("got %v", err)
+		}
+		config.MaxAge = 0
+		_, err = js.UpdateStream(t.Context(), config)
+		scenario.Must(t, err)
 	})
 }

@@ -327,7 +327,7 @@ func TestEnablingSchedulesKeepsOtherSettingsAndListsTheEnd(t *testing.T) {
 	for _, window := range []string{"1d", "0"} {
 		sim.Run(t, func(t *testing.T) {
 			s := sim.StartServer(t)
-			scenario.Ask(t, s, "TOPIC CREATE S subjects=due,later.* message.bytes=8MiB sync=never duplicate.window="+window, "+OK")
+			scenario.Ask(t, s, "TOPIC CREATE S subjects=due,later.* message.bytes=8MiB sync=never retention.time=8d duplicate.window="+window, "+OK")
 			var before, after answer.Topic
 			scenario.Must(t, s.Query("TOPIC INFO S", &before))
 			js, err := scenario.NewJetStream(scenario.DialNATS(t, s))
@@ -343,7 +343,7 @@ func TestEnablingSchedulesKeepsOtherSettingsAndListsTheEnd(t *testing.T) {
 				t.Errorf("got %v, want %v", after.Settings, before.Settings)
 			}
 			publishSchedule(t, js, "a", "@daily")
-			scenario.AwaitAnswer(t, s, "SCHEDULE LIST S", `"ends":"`+time.Now().UTC().AddDate(0, 0, 7).Format(time.DateOnly))
+			scenario.AwaitAnswer(t, s, "SCHEDULE LIST S", `"ends":"`+time.Now().UTC().AddDate(0, 0, 8).Format(time.DateOnly))
 		})
 	}
 }

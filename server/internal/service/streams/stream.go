@@ -261,6 +261,9 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	case c.partitions() != int64(t.Meta.Partitions):
 		return info, newFault(500, codeInvalidConfig, "the number of partitions is changed with trunkline topic alter")
 	}
+	if fault := checkScheduleRetention(t, &c, client.TopicDefaults()); fault != nil {
+		return info, fault
+	}
 	if fault := s.checkNewLimits(ctx, client, t, c.Limits); fault != nil {
 		return info, fault
 	}
