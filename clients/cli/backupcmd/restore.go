@@ -25,6 +25,7 @@ type restoring struct {
 	patterns, settings []string
 	number             int
 	noUsers            bool
+	isOpen             bool // see backup.RestoreCheck
 
 	client   *trunkline.Client
 	dir      *directory
@@ -42,7 +43,8 @@ type target struct {
 }
 
 // run restores the records, then the groups, and only then has the topics served: a stream without its consumers would
-// delete messages. Users come last, because the first one ends a session without a login.
+// delete messages. Users come last, because the first one ends a session without a login. So a server without users gets
+// them and serves the topics in one step.
 func (r *restoring) run(ctx context.Context, c *trunkline.Client) (err error) {
 	r.client = c
 	if r.dir, err = openForRestore(r.summary.Directory, r.note); err != nil {
@@ -67,7 +69,7 @@ func (r *restoring) run(ctx context.Context, c *trunkline.Client) (err error) {
 // check finds what would stop the restore, before anything is changed.
 func (r *restoring) check(ctx context.Context, from *run) error {
 	level, part := r.neededLevel(from)
-	plan := backup.RestorePlan{Users: from.Users, Level: level}
+	plan := backup.RestorePlan{Users: from.Users, Level: level, Protects: true}
 	for _, t := range r.targets {
 		plan.Topics = append(plan.Topics, t.RestoreTopic)
 		plan.Warn = plan.Warn || t.TierID != "" || t.Settings["tier"] == "on"
@@ -79,6 +81,7 @@ func (r *restoring) check(ctx context.Context, from *run) error {
 	if result.Level < plan.Level {
 		return fmt.Errorf("the server at %s is too old for %s of this backup; upgrade it, or restore only a part with --topic", r.client.Address(), part)
 	}
+	r.isOpen = result.IsOpen
 	for _, text := range result.Warnings {
 		r.announce(text)
 	}
@@ -251,7 +254,7 @@ func (r *restoring) restoreTopics(ctx context.Context, from *run) error {
 		}
 	}
 	for _, t := range r.targets {
-		if t.state.Served {
+		if t.state.Served || r.isOpen {
 			continue
 		}
 		var end backup.RestoreProgress
@@ -330,13 +333,23 @@ func (r *restoring) restoreUsers(ctx context.Context, users []json.RawMessage) e
 	if len(users) == 0 {
 		return nil
 	}
+	plan := backup.RestorePlan{Users: users}
+	for _, t := range r.targets {
+		if r.isOpen && !t.state.Served {
+			plan.Topics = append(plan.Topics, t.RestoreTopic)
+		}
+	}
 	var result backup.RestoreUsers
-	if err := r.step(ctx, "USERS", backup.RestorePlan{Users: users}, &result); err != nil {
-		if errors.Is(err, trunkline.ErrNotAuthenticated) || errors.Is(err, trunkline.ErrNotAllowed) {
-			r.note("Run the command again with the credentials of an administrator, such as one from the backup.")
+	if err := r.step(ctx, "USERS", plan, &result); err != nil {
+		if r.isOpen || errors.Is(err, trunkline.ErrNotAuthenticated) || errors.Is(err, trunkline.ErrNotAllowed) {
+			r.note("Run the command again. If the server has users, use the credentials of an administrator, such as one from the backup.")
+		}
+		if len(plan.Topics) > 0 {
+			return fmt.Errorf("restore the users, and serve the topics: %w", err)
 		}
 		return fmt.Errorf("topics and groups are restored, but not all users: %w", err)
 	}
+	r.summary.Topics += len(plan.Topics)
 	r.summary.Users = result.Added
 	for _, text := range result.Warnings {
 		r.note("%s", text)

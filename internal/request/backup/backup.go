@@ -258,6 +258,9 @@ type RestorePlan struct {
 	Users  []json.RawMessage `json:"users,omitempty"`
 	Level  int               `json:"level,omitempty"` // that the topics, groups and users need; 0: below Level7
 	Warn   bool              `json:"warn,omitempty"`  // the result of CHECK is a RestoreCheck with warnings
+
+	// Protects is set for CHECK by a client that follows RestoreCheck.IsOpen.
+	Protects bool `json:"protects,omitempty"`
 }
 
 // RestoreWrite is the first line in the body of RESTORE WRITE. Batches follow it.
@@ -295,5 +298,5 @@ type RestoreUsers struct {
 	Kept  []string `json:"kept,omitempty"`  // users that exist, and differ from those of the backup
 	First bool     `json:"first,omitempty"` // the server had no users
 
-	Warnings []string `json:"warnings,omitempty"` // about users that cannot log in
+	Warnings []string `json:"warnings,omitempty"` // about users that cannot log in, and about the topics
 }

@@ -27,6 +27,10 @@ const Level11 = 11
 type RestoreCheck struct {
 	Level    int      `json:"level"`
 	Warnings []string `json:"warnings,omitempty"` // about records that the restored topics will lack
+
+	// IsOpen means that the plan has the first users of the server. The client must then send its topics with USERS instead
+	// of END, because that step ends its session, and the topics must stay hidden until then.
+	IsOpen bool `json:"open,omitempty"`
 }
 
 // level9Opening begins the array of a user that needs Level9. Servers at Level7 and Level8 remove only the brackets, so

@@ -37,6 +37,7 @@ func (s *Service) registerCalls() {
 			return s.probeProviders(ctx), nil
 		}),
 		callMonitoring.Handler(s.serveMonitoring),
+		callApplyUsers.Handler(s.refreshUsers),
 		callConnections.Handler(func(context.Context, call.NoArgs) ([]answer.Connection, error) { return s.opt.Connections(), nil }),
 	)
 }

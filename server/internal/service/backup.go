@@ -180,10 +180,15 @@ func (a backupAdmin) checkRestore(ctx context.Context, r *request.Restore) (any,
 	if err := r.Decode(&plan); err != nil {
 		return nil, err
 	}
-	if err := a.checkPlan(ctx, &plan); err != nil || plan.Level == 0 && !plan.Warn {
+	isOpen := len(plan.Users) > 0 && a.svc.users.Load().IsEmpty()
+	if isOpen && (!plan.Protects || a.broker.Levels().Check(broker.Level11, "") != nil) {
+		return nil, errcode.New(errcode.NotSupported, "the backup has users and this server has none, so everybody could read the restored records",
+			"first add an administrator, or upgrade trunkline and all brokers; --no-users leaves the users out")
+	}
+	if err := a.checkPlan(ctx, &plan); err != nil || plan.Level == 0 && !plan.Warn && !isOpen {
 		return "", err
 	}
-	result := backup.RestoreCheck{Level: broker.Level11}
+	result := backup.RestoreCheck{Level: broker.Level11, IsOpen: isOpen}
 	for i := range plan.Topics {
 		if set, _ := a.restoredSettings(&plan.Topics[i]); plan.Warn { // checkPlan has accepted the settings
 			result.Warnings = append(result.Warnings, a.broker.Restores().Warnings(ctx, &plan.Topics[i], &set)...)
@@ -239,17 +244,22 @@ func (a backupAdmin) restoreTopic(ctx context.Context, r *request.Restore) (s ba
 	if fault != nil {
 		return s, fault
 	}
+	return a.stepTopic(ctx, r.Word, &t, set)
+}
+
+// stepTopic carries out BEGIN or END with the result of restoredSettings.
+func (a backupAdmin) stepTopic(ctx context.Context, word string, t *backup.RestoreTopic, set setting.Topic) (backup.RestoreProgress, *errcode.Error) {
 	translateOwners(&t.Topic, a.svc.users.Load().Adopt) // without its position, an import would leave a gap
 	losesSchedules := t.VoidUnknownSchedules()
 	for i := range t.Logs {
 		a.svc.adoptAuthors(&t.Logs[i].Schedules)
 	}
 	step := a.broker.Restores().Begin
-	if r.Word == "END" {
+	if word == "END" {
 		step = a.broker.Restores().End
 	}
-	s, err := step(ctx, &t, set)
-	if losesSchedules && r.Word == "END" {
+	s, err := step(ctx, t, set)
+	if losesSchedules && word == "END" {
 		s.Notes = append(s.Notes, fmt.Sprintf("topic %s: its schedules are plain messages now, "+
 			"because an earlier version of trunkline has made the backup; publish them again", t.Name))
 	}
@@ -331,14 +341,9 @@ func checkSharedDenials(users *access.Set, restored []*access.User) *errcode.Err
 	return nil
 }
 
-// restoreUsers adds the users that do not exist. It is one request, because the first user ends a session without a login.
-func (a backupAdmin) restoreUsers(ctx context.Context, r *request.Restore) (result backup.RestoreUsers, fault *errcode.Error) {
-	var plan backup.RestorePlan
-	fault = r.Decode(&plan)
-	if fault != nil {
-		return result, fault
-	}
-	all, fault := a.restoredUsers(plan.Users)
+// addUsers adds the users that do not exist, and applies them at this broker.
+func (a backupAdmin) addUsers(ctx context.Context, r *request.Restore, users []json.RawMessage) (result backup.RestoreUsers, fault *errcode.Error) {
+	all, fault := a.restoredUsers(users)
 	if fault != nil {
 		return result, fault
 	}

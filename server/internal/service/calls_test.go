@@ -10,6 +10,7 @@ import (
 func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callActivity, call.NoArgs{}, `{"name":"survey","topic":"","survey":{"about":"activity"}}`)
 	calltest.Command(t, callConnections, call.NoArgs{}, `{"name":"survey","topic":"","survey":{"about":"connections"}}`)
+	calltest.Command(t, callApplyUsers, call.NoArgs{}, `{"name":"survey","topic":"","survey":{"about":"apply_users"}}`)
 	calltest.Command(t, callMirrors, mirrorArgs{}, `{"name":"survey","topic":"","survey":{"about":"mirrors"}}`)
 	calltest.Command(t, callMirrors, mirrorArgs{"m"}, `{"name":"survey","topic":"","survey":{"about":"mirrors","promoted":"m"}}`)
 	calltest.Command(t, callHistory, historyArgs{}, `{"name":"survey","topic":"","survey":{"about":"history"}}`)

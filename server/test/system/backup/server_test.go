@@ -20,6 +20,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // pair starts two servers, and names a directory for backups.
@@ -340,4 +342,35 @@ func TestOlderServerIsRefusedClearly(t *testing.T) {
 	here.run("trunkline backup saved && trunkline restore"+older, 1, "is too old")
 	hasOlderPeer.Store(true)
 	here.run("trunkline group create billing && trunkline backup"+older, 1, "the broker that runs group billing is too old")
+}
+
+func TestRestoreServesNoRecordBeforeTheFirstUsers(t *testing.T) {
+	from, _, dir := pair(t)
+	from.run("for topic in a b c d e f g h; do trunkline pub pay.$topic salary; done", 0)
+	_, root, err := from.AddUser(patient(t), "root", trunkline.UserAdmin(true), trunkline.UserToken(true))
+	must(t, err)
+	asRoot := "export TRUNKLINE_TOKEN=" + root + "; "
+	from.run(asRoot+"trunkline backup "+dir, 0)
+
+	c := testcluster.Start(t, scenario.Options(2))
+	var strangers []*testcluster.Conn
+	for _, b := range c.Brokers {
+		conn, err := b.Dial()
+		must(t, err)
+		defer conn.Close()
+		conn.Send("SUB >@earliest 1")
+		strangers = append(strangers, conn)
+	}
+	const unprotected = `{"users":[{"name":"root","admin":true}]}`
+	scenario.Ask(t, c.Brokers[0], fmt.Sprintf("RESTORE CHECK 0 %d\r\n%s", len(unprotected), unprotected), "-ERR NOT_SUPPORTED")
+	to := connect(t, c.Brokers[0].Address)
+	to.run("trunkline restore "+dir, 0, "8 topics", "1 user")
+	for _, conn := range strangers {
+		for line, err := conn.ReadLine(); err == nil; line, err = conn.ReadLine() {
+			if strings.Contains(line, "salary") {
+				t.Errorf("a client without credentials got %q", line)
+			}
+		}
+	}
+	to.run(asRoot+"trunkline get pay.h", 0, "salary")
 }
