@@ -40,7 +40,6 @@ type Alteration struct {
 	needsClosed   bool                 // the change ends a release, unless another request has done so
 	needsMirror   bool                 // the change is that of a mirror or its promotion
 	needsAttached bool                 // the change is for an attached topic, and may add partitions to it
-	needsEarly    bool                 // the change adds replicas, unless a client has chosen their number meanwhile
 	needsFence    bool                 // the change makes the topic of a former primary a copy
 	isIndependent bool                 // the change concerns no other topic, so others may run beside it
 }
@@ -108,7 +107,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if t, err = b.catchUpLocked(ctx, store, t, meta); err != nil {
 		return err
 	}
-	if a.transactions && t.UsesTransactions() || a.needsEarly && !t.Meta.Early {
+	if a.transactions && t.UsesTransactions() {
 		return nil
 	}
 	set, err := b.nextSettings(ctx, store, t, a)

@@ -116,8 +116,11 @@ func (e *EarlyTopics) countBrokers(ctx context.Context, name string) (int, error
 }
 
 func (e *EarlyTopics) raise(ctx context.Context, t *Topic, replicas int, defaults setting.Preset) error {
-	a := Alteration{needsEarly: true}
+	var a Alteration
 	a.Settings = func(set *setting.Topic) *errcode.Error {
+		if !t.Current().Meta.Early { // a client has chosen the number meanwhile
+			return errcode.New(errcode.BadSetting, "its replicas were chosen", "")
+		}
 		set.Replicas = max(set.Replicas, replicas)
 		set.MinInSync = cmp.Or(set.MinInSync, defaults.MinInSync(set.Replicas))
 		return nil
@@ -133,7 +136,7 @@ func (e *EarlyTopics) raise(ctx context.Context, t *Topic, replicas int, default
 // earlyNamesMax limits the topics that one problem names.
 const earlyNamesMax = 20
 
-// examineEarly reports the topics that still have one replica although nobody has chosen that. Only the controller does so.
+// examineEarly reports the topics that still have one replica although that was not chosen. Only the controller does so.
 func (hc *HealthCheck) examineEarly(f *findings, state ClusterState) {
 	if state.Controller != hc.peers.id() || possibleReplicas(hc.creation().Defaults, countStaying(state.Members)) == 1 {
 		return

@@ -93,7 +93,7 @@ type Topic struct {
 
 // History is the part of a Topic that the broker notes by itself. No setting shows it.
 type History struct {
-	// Early means that nobody has chosen the number of replicas, and that the topic gains more when that is possible.
+	// Early means that the number of replicas was not chosen, and that the topic gains more when that is possible.
 	Early bool `json:"early,omitempty"`
 	// Pinned means that a single replica was chosen, so the topic does not become Early when its server founds a cluster.
 	Pinned bool `json:"pinned,omitempty"`

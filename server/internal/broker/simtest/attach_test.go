@@ -164,7 +164,7 @@ func TestInterruptedTakeoverIsRepeatedAndFencesTheFormerOwner(t *testing.T) {
 		leader := c.Broker(c.WaitInSync("t")[1].Leader)
 		leader.Kill()
 		b = c.Others(leader)[0]
-		expect(t, b, "TIER TAKEOVER t force=true", `"state":"owned"`, "TIER TAKEOVER t force=true", `"state":"owned"`, "TIER TAKEOVER t as=second", "TOPIC_EXISTS")
+		expect(t, b, "TIER TAKEOVER t force=true", `"state":"owned"`, "TIER TAKEOVER t", `"state":"owned"`, "TIER TAKEOVER t as=second", "TOPIC_EXISTS")
 		upload(t, b, "t/1", "next")
 		wantValues(t, b, "t", 1, "late next")
 		expect(t, owner, "TIER LIST", `"state":"frozen"`, "SEND t/0 x", "takeover", "TOPIC ALTER t partitions=3 accept_reorder=true", "takeover",
@@ -186,10 +186,11 @@ func TestListSkipsObjectsAndReportsDamageAndEqualNames(t *testing.T) {
 		if onlyID(t, b) != id || bucket.Counts().Lists > before+2 {
 			t.Errorf("%d listings", bucket.Counts().Lists-before)
 		}
-		expect(t, b, "TOPIC CREATE t tier=on", "+OK", "TIER TAKEOVER t force=true", id, "TIER TAKEOVER "+id, "TOPIC_EXISTS", "TIER ATTACH "+id+" as=old", "attached")
+		expect(t, b, "TOPIC CREATE t tier=on", "+OK", "TIER TAKEOVER t", id, "TIER TAKEOVER "+id, "TOPIC_EXISTS", "TIER ATTACH "+id+" as=old", "attached")
 		owner.Stop()
 		bucket.Write(id+"/topic.json", []byte("{"))
-		expect(t, b, "TIER LIST", "damaged", "TIER ATTACH "+id+" as=other", "damaged", "TIER TAKEOVER old force=true", `"state":"owned"`, "TIER LIST", `"name":"old"`)
+		expect(t, b, "TIER LIST", "damaged", "TIER ATTACH "+id+" as=other", "damaged",
+			"TIER TAKEOVER old force=true", `"state":"owned"`, "TIER LIST", `"name":"old"`)
 		bucket.Remove(id + "/1/manifest")
 		expect(t, b, "TIER ATTACH old as=other", "/1/manifest")
 	})
