@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
@@ -38,6 +39,14 @@ func TestDeleteReturnsThePartitionsWithAValue(t *testing.T) {
 			if got := x.Delete([]byte("k"), locate); !slices.Equal(got, []partition.ID{partition.None}) {
 				t.Errorf("%s: a second deletion gets %v", name, got)
 			}
+		}
+	}
+}
+
+func TestCheckSearchableRefusesHiddenRecords(t *testing.T) {
+	for log, isRefused := range map[*answer.Extent]bool{nil: false, {End: 3}: false, {End: 3, Delayed: 1}: true} {
+		if err := CheckSearchable(0, log); (err != nil) != isRefused {
+			t.Errorf("%+v: got %v", log, err)
 		}
 	}
 }

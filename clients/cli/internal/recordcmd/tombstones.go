@@ -53,11 +53,6 @@ func (s *keySearch) addresses(ctx context.Context, m *trunkline.Message, flush f
 	if err == nil && !s.isFresh {
 		err = cmp.Or(flush(ctx), s.read(ctx))
 	}
-	if errors.Is(err, trunkline.ErrNotAllowed) { // publishing needs no permission to read
-		s.from = nil
-		s.failure = nil
-		return nil, nil
-	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot find the partitions of the key, so name one, as in %s/0: %w", errcode.Quote(string(s.to.Topic)), err)
 	}
@@ -75,6 +70,15 @@ const searchRecords = 1000
 func (s *keySearch) read(ctx context.Context) error {
 	if s.index == nil {
 		s.index = tombstone.NewIndex()
+	}
+	t, err := s.client.TopicInfo(ctx, string(s.to.Topic))
+	if err != nil {
+		return err
+	}
+	for _, p := range t.Partitions {
+		if fault := tombstone.CheckSearchable(p.Partition, p.Log); fault != nil {
+			return fault
+		}
 	}
 	reader, err := s.client.NewConsumer(ctx, s.from, trunkline.UntilLatest(), trunkline.ReuseRecords())
 	if err != nil {

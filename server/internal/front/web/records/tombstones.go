@@ -33,13 +33,13 @@ func (l *Log) spreadTombstones(ctx context.Context, client *service.Client, all 
 	}
 	topic := all[0].to.Topic
 	route, err := client.Resolve(topic)
-	if err != nil || !route.CompactsSeveralPartitions() || !client.May(service.Consume, service.Topic(string(topic))) {
+	if err != nil || !route.CompactsSeveralPartitions() {
 		return all, nil // the publish reports err
 	}
 	index := tombstone.NewIndex(keys...)
 	if err := l.readKeys(ctx, client, string(topic), index); err != nil {
 		return nil, errcode.New(err.Code, "nothing is stored, because the search for the partitions of the deleted keys has failed: "+err.What,
-			"name the partition, or use trunkline pub --null")
+			"name the partition; for a large topic, use trunkline pub --null")
 	}
 	locate := func(key []byte) partition.ID {
 		ask := request.Locate{Topic: topic}
@@ -69,6 +69,15 @@ func (l *Log) spreadTombstones(ctx context.Context, client *service.Client, all 
 
 // readKeys passes all records of a topic to an index.
 func (l *Log) readKeys(ctx context.Context, client *service.Client, topic string, index *tombstone.Index) *errcode.Error {
+	t, err := service.Do(ctx, client, request.TopicInfo{Name: topic})
+	if err != nil {
+		return err
+	}
+	for _, p := range t.Partitions {
+		if err := tombstone.CheckSearchable(partition.ID(p.Partition), p.Extent); err != nil {
+			return err
+		}
+	}
 	q := Query{Topic: topic, From: "earliest", Selects: func(r *Record) bool {
 		index.Observe(r.Partition, r.Key, r.Value)
 		return false
