@@ -138,6 +138,14 @@ func (cs *commands) publishLater(ctx context.Context, c *trunkline.Client, next 
 		return err
 	}
 	pattern := cmp.Or(f.later.subject, schedulePattern(topics, f.later.target))
+	targets := map[string]string{pattern: f.later.target}
+	name, config := streamOf(ctx, c, topics, f.later.target)
+	if retention, _ := config["retention"].(string); retention != "limits" && config["allow_msg_schedules"] == true {
+		readers, err := findScheduleReaders(ctx, c, name, targets)
+		if err := cmp.Or(err, readers.check(name, retention, pattern)); err != nil {
+			return err
+		}
+	}
 	for range f.count {
 		m, err := next()
 		if err == nil {
@@ -150,12 +158,8 @@ func (cs *commands) publishLater(ctx context.Context, c *trunkline.Client, next 
 	if address.Match(pattern, f.later.target) {
 		cs.shell.Note("readers of %s also get the schedule itself, now; trunkline schedule enable adds separate subjects for schedules", pattern)
 	}
-	name, config := streamOf(ctx, c, topics, f.later.target)
-	if config != nil {
-		cs.noteEarlyConsumers(ctx, c, name, map[string]string{pattern: f.later.target})
-	}
-	if config["retention"] == "interest" {
-		cs.shell.Note("%s is an interest stream, and drops the schedule unless a consumer selects %s and acknowledges nothing", name, pattern)
+	if config["retention"] == "limits" {
+		cs.noteEarlyConsumers(ctx, c, name, targets)
 	}
 	return nil
 }

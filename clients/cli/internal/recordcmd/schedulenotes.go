@@ -1,7 +1,6 @@
 package recordcmd
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"slices"
@@ -46,38 +45,9 @@ func (cs *commands) noteMaxAge(stream string, config map[string]any) {
 // noteEarlyConsumers names the consumers that get both a schedule and its due message. targets has the target for each
 // subject of schedules; both may be patterns.
 func (cs *commands) noteEarlyConsumers(ctx context.Context, c *trunkline.Client, stream string, targets map[string]string) {
-	var list struct {
-		Consumers []struct {
-			Name   string
-			Config struct {
-				Filter  string   `json:"filter_subject"`
-				Filters []string `json:"filter_subjects"`
-			}
-		}
-	}
-	text, err := askAPI(ctx, c, "CONSUMER.LIST."+stream, map[string]any{})
-	if err != nil || json.Unmarshal(text, &list) != nil {
-		return
-	}
-	var names []string
-	for _, consumer := range list.Consumers {
-		filters := consumer.Config.Filters
-		if len(filters) == 0 {
-			filters = []string{cmp.Or(consumer.Config.Filter, ">")}
-		}
-		selects := func(pattern string) bool {
-			return slices.ContainsFunc(filters, func(filter string) bool { return address.Match(filter, withID(pattern, "id")) })
-		}
-		for subject, target := range targets {
-			if selects(subject) && selects(target) {
-				names = append(names, consumer.Name)
-				break
-			}
-		}
-	}
-	if len(names) > 0 {
+	if readers, _ := findScheduleReaders(ctx, c, stream, targets); len(readers.early) > 0 {
 		cs.shell.Note("these consumers of %s get each schedule at once, so a job runs early, and a work queue then drops its schedule: %s; "+
-			"give them a filter that selects only the targets", stream, words.Some(names))
+			"give them a filter that selects only the targets", stream, words.Some(readers.early))
 	}
 }
 
