@@ -140,8 +140,9 @@ func ParseCreateGroup(name string, settings []string) (CreateGroup, *errcode.Err
 		return r, err
 	}
 	hasChosenAck := slices.ContainsFunc(r.written, func(s Setting) bool { return s.Key == "ack" })
-	if r.Set.Share == group.ShareRecords && !hasChosenAck {
-		return r, errcode.New(errcode.BadSetting, "share=records needs the setting ack",
+	isQueue := r.Set.Share == group.ShareRecords || strings.Contains(r.Name, ":")
+	if isQueue && !hasChosenAck {
+		return r, errcode.New(errcode.BadSetting, "a queue needs the setting ack",
 			"add ack=explicit to redeliver the records of a worker that fails, or ack=none to accept their loss")
 	}
 	return r, nil

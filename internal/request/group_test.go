@@ -13,8 +13,9 @@ func TestParseCreateGroupNeedsAckForAQueue(t *testing.T) {
 		"share=records start=earliest": true,
 		"share=records ack=none":       false,
 		"ack=explicit share=records":   false,
-		"share=partitions":             false,
-		"":                             false,
+		"share=partitions":             true,
+		"":                             true,
+		"ack=none":                     false,
 	} {
 		_, err := ParseCreateGroup("jobs:workers", strings.Fields(settings))
 		if (err != nil) != isRefused || isRefused && err.Code != errcode.BadSetting {

@@ -76,7 +76,8 @@ func kafkaRows() []kafkaRow {
 		// Groups.
 		{request: &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: "kw.g"}, rules: []string{"describe group:kw.g"}},
 		{request: &kmsg.JoinGroupRequest{Version: 9, Group: "kw.g"}, rules: []string{"consume group:kw.g"}},
-		{request: &kmsg.JoinGroupRequest{Version: 9, Group: "kw:q"}, rules: []string{"consume group:kw:q", "consume topic:kw"}, before: "GROUP CREATE kw:q"},
+		{request: &kmsg.JoinGroupRequest{Version: 9, Group: "kw:q"}, rules: []string{"consume group:kw:q",
+			"consume topic:kw"}, before: "GROUP CREATE kw:q ack=none"},
 		{request: &kmsg.JoinGroupRequest{Version: 9, Group: "kw:prod"}, rules: []string{"consume group:kw:prod"}},
 		{request: &kmsg.SyncGroupRequest{Version: 4, Group: "kw.g"}, rules: []string{"consume group:kw.g"}},
 		{request: &kmsg.HeartbeatRequest{Version: 4, Group: "kw g"}, rules: []string{"consume group:kw%20g"}},

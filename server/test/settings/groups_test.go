@@ -64,8 +64,19 @@ func TestGroupSettingsLast(t *testing.T) {
 			return at(st["settings"], key)
 		},
 	}
-	t.Run("text", text.run)
-	t.Run("HTTP", text.overHTTP("groups", stream+":").run)
+	t.Run("text", choosingAck(text).run)
+	t.Run("HTTP", choosingAck(text.overHTTP("groups", stream+":")).run)
+}
+
+// choosingAck adds the setting that a new queue needs to the creations of a suite.
+func choosingAck(queues suite) suite {
+	create := queues.create
+	queues.create = func(s *server, name string, set object) error {
+		withAck := object{"ack": "none"}
+		maps.Copy(withAck, set)
+		return create(s, name, withAck)
+	}
+	return queues
 }
 
 func TestKafkaGroupConfigurationsLast(t *testing.T) {

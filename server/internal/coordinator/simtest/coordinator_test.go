@@ -86,7 +86,7 @@ func TestOrderedConsumerContinuesAtTheNextCoordinator(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, scenario.Options(3))
 		scenario.Ask(t, c.Brokers[0], "TOPIC CREATE orders", "+OK")
-		scenario.Ask(t, c.Brokers[0], "GROUP CREATE orders:any", "+OK")
+		scenario.Ask(t, c.Brokers[0], "GROUP CREATE orders:any ack=none", "+OK")
 		scenario.AwaitHealth(t, c)
 		old := scenario.Coordinator(t, c.Brokers, "orders:any")
 		at := c.Others(old)[1]

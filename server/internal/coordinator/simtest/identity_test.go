@@ -258,7 +258,7 @@ func TestGroupPermissionsFollowTheirUser(t *testing.T) {
 		l := scenario.CreateJobs(t, s, "")
 		expectAnswer(t, l, "TOPIC CREATE dead retention.time=1h", "+OK")
 		expectAnswer(t, l, "GROUP CREATE secret:q share=records ack=none", "+OK")
-		expectAnswer(t, l, "GROUP CREATE billing:prod", "+OK")
+		expectAnswer(t, l, "GROUP CREATE billing:prod ack=none", "+OK")
 		expectAnswer(t, l, "USER ADD root admin=true password=x", "root")
 		root := s.Line()
 		expectAnswer(t, root, "AUTH root x", "+OK")

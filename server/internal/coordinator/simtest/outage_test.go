@@ -129,7 +129,7 @@ func TestLagIsUnknownWhileLeaderIsDown(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, scenario.Options(3))
 		c.CreateTopic("t", "partitions=3 replicas=1")
-		scenario.Ask(t, c.Brokers[0], "GROUP CREATE t:g", "+OK")
+		scenario.Ask(t, c.Brokers[0], "GROUP CREATE t:g ack=none", "+OK")
 		scenario.AwaitHealth(t, c)
 		at := scenario.Coordinator(t, c.Brokers, "t:g")
 		c.Others(at)[0].Kill()

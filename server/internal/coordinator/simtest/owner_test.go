@@ -26,7 +26,7 @@ func ownerGroup(t *testing.T, s *testcluster.Broker, partitions int, settings st
 func TestQueueSubscriptionOwnsPartitions(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
-		l := ownerGroup(t, s, 2, "")
+		l := ownerGroup(t, s, 2, "ack=none")
 		one, two := s.Line(), s.Line()
 		for i := range 3 {
 			scenario.Request(t, l, fmt.Sprintf("SEND jobs/0 %d", i), fmt.Sprintf("+OK jobs/0@%d disk", i))
@@ -69,7 +69,7 @@ func TestQueueSubscriptionOwnsPartitions(t *testing.T) {
 func TestPartitionMovesBetweenJoinAndSub(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
-		l := ownerGroup(t, s, 2, "")
+		l := ownerGroup(t, s, 2, "ack=none")
 		for i := range 4 {
 			scenario.Request(t, l, fmt.Sprintf("SEND jobs/%d x", i%2), "+OK …")
 		}
@@ -161,7 +161,7 @@ func TestNextOwnerContinuesAfterRecordAcknowledgedByPreviousOwner(t *testing.T) 
 func TestSilentOwnerHasNoPartitionsUntilItAnswers(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
-		l := ownerGroup(t, s, 1, "")
+		l := ownerGroup(t, s, 1, "ack=none")
 		scenario.Request(t, l, "SEND jobs x", "+OK jobs/0@0 disk")
 		silent, other := s.Line(), s.Line()
 		scenario.Request(t, silent, `CONNECT {"verbose":true}`, "+OK")

@@ -359,7 +359,7 @@ func TestConflictingGroupSettingsAreRefused(t *testing.T) {
 			{"CREATE workers share=records ack=none", "…cannot have share=records: …"},
 			{"CREATE workers ack=explicit", "…cannot have ack=explicit: …"},
 			{"CREATE a:b ack=explicit ack_wait=1s", "ack_wait needs share=records; …"},
-			{"CREATE a:b share=records", "share=records needs the setting ack; …"},
+			{"CREATE a:b share=records", "a queue needs the setting ack; …"},
 			{"CREATE a:b share=records ack=none ack_wait=1s", "ack_wait needs ack=explicit; …"},
 			{"CREATE a:b share=records ack=explicit ack_wait=0", "…ack_wait…"},
 			{"CREATE a:b share=records ack=explicit backoff=1s,x", "…backoff…"},

@@ -11,7 +11,7 @@ import (
 func TestJetStreamAnswersAtABrokerThatHasJustStarted(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		brokers := sim.Start(t, scenario.Options(3)).Brokers
-		scenario.Ask(t, brokers[0], "GROUP CREATE JOBS:any", "+OK")
+		scenario.Ask(t, brokers[0], "GROUP CREATE JOBS:any ack=none", "+OK")
 		at := brokers[*scenario.GroupAt(t, brokers[0], "JOBS:any").Broker%len(brokers)] // the one after the coordinator
 		at.Kill()
 		at.Start()

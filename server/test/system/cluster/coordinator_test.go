@@ -275,7 +275,7 @@ func TestPausedCoordinatorDeletesNoMessages(t *testing.T) {
 		}
 		return string(m.Data)
 	}
-	scenario.Ask(t, c.Brokers[0], "GROUP CREATE JOBS:any", "+OK")
+	scenario.Ask(t, c.Brokers[0], "GROUP CREATE JOBS:any ack=none", "+OK")
 	request(c.Brokers[0], "STREAM.CREATE.JOBS", `{"name":"JOBS","subjects":["job"],"retention":"interest"}`)
 	scenario.AwaitHealth(t, c)
 	old := scenario.Coordinator(t, c.Brokers, "JOBS:any")

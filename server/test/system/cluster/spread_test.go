@@ -105,7 +105,7 @@ func TestGroupsOfASingleBrokerStayInTheFirstPartition(t *testing.T) {
 	}
 	second := harness.Start(t, "--zookeeper", zk.Address)
 	added := scenario.CreateElsewhere(t, second, "billing")
-	scenario.Ask(t, second, "GROUP CREATE orders:late", "+OK") // it belongs to the groups of its topic
+	scenario.Ask(t, second, "GROUP CREATE orders:late ack=none", "+OK") // it belongs to the groups of its topic
 	for _, name := range append(old, "orders:late") {
 		scenario.Ask(t, second, "GROUP CREATE "+name, "-ERR GROUP_EXISTS")
 		if g := scenario.GroupAt(t, second, name); g.Home != "__groups/0" {

@@ -47,7 +47,7 @@ func TestGivenUpAndSkippedRecordsAreReported(t *testing.T) {
 	s := harness.Start(t)
 	l := scenario.CreateJobs(t, s, "dead_letter=dead")
 	scenario.Request(t, l, "GROUP CREATE jobs:late share=records ack=none", "+OK jobs:late")
-	scenario.Request(t, l, "GROUP CREATE caf\xe9:workers", "+OK …")
+	scenario.Request(t, l, "GROUP CREATE caf\xe9:workers ack=none", "+OK …")
 	nc := connectNATS(t, s)
 	scenario.StartWorker(t, nc, true)
 	scenario.PublishNumbers(t, nc, "jobs", 0, 4)

@@ -68,7 +68,7 @@ func TestLocalGroupFinishesNoJobOfACopiedQueue(t *testing.T) {
 	p.awaitEnds("[3]")
 	p.run("! trunkline sub Q --group try --exit", "no local group can read Q")
 	p.run("trunkline group create sought; ! trunkline group seek sought Q/0@3", "no local group can read Q")
-	scenario.Ask(t, p.standby, "GROUP CREATE Q:workers", "-ERR TOPIC_MIRRORED")
+	scenario.Ask(t, p.standby, "GROUP CREATE Q:workers ack=none", "-ERR TOPIC_MIRRORED")
 	p.await("the local group try has offsets in the queue Q")
 	p.run("trunkline mirror promote primary --force")
 	scenario.WantMessages(t, p.standby, "Q", "1 2 3")

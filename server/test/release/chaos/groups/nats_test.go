@@ -80,7 +80,9 @@ func (r *run) info(group string) (info struct {
 }
 
 func TestQueueSubscribersShareEveryRecord(t *testing.T) {
-	for _, settings := range []string{"share=records ack=explicit ack_wait=2s", "share=records ack=none", "share=partitions ack=explicit", "share=partitions"} {
+	for _, settings := range []string{
+		"share=records ack=explicit ack_wait=2s", "share=records ack=none", "share=partitions ack=explicit", "share=partitions ack=none",
+	} {
 		t.Run(settings, func(t *testing.T) {
 			explicit := strings.Contains(settings, "explicit")
 			r := newRun(t, "worker")
