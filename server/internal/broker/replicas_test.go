@@ -82,3 +82,16 @@ func TestChooseReplicasNeverGivesOneCopyUnasked(t *testing.T) {
 		})
 	}
 }
+
+func TestBackupHasASingleReplicaOnlyIfItWasChosen(t *testing.T) {
+	for settings, want := range map[string]string{"": "", "replicas=1": "1"} {
+		for kind, prepare := range map[string]step{"single server": unchanged, "cluster": joinCluster} {
+			runRow(t, kind+"/"+settings, func(f *fixture) {
+				prepare(f)
+				topic, err := f.CreateTopic(f.Context(), "t", NewTopic{Set: settingsWith(settings)})
+				f.must(err)
+				equal(f, "replicas", f.Backups().describe(f.Context(), topic).Settings["replicas"], want)
+			})
+		}
+	}
+}
