@@ -35,6 +35,8 @@ func ParseBackup(cmd *line.Command) (r request.Backup, err *errcode.Error) {
 		if !r.Cleaned {
 			err = c.noArgs()
 		}
+	case "RELEASE":
+		r.Hold, err = parseHold(c)
 	case "LOG", "READ":
 		err = parseBackupLog(&r, c)
 	case "CHANGES":
@@ -136,4 +138,13 @@ func ParseRestore(cmd *line.Command) (request.Restore, *errcode.Error) {
 			fmt.Sprintf("the body of RESTORE exceeds %d bytes", request.RestoreBytesMax), "restore fewer topics at a time")
 	}
 	return r, nil
+}
+
+func parseHold(c subcommand) (uint64, *errcode.Error) {
+	if len(c.args) == 1 {
+		if id, err := strconv.ParseUint(c.args[0], 10, 64); err == nil {
+			return id, nil
+		}
+	}
+	return 0, errcode.New(errcode.BadArgs, "BACKUP RELEASE needs the hold that BACKUP CUT has returned", "use BACKUP RELEASE <hold>")
 }

@@ -28,6 +28,7 @@ type backingUp struct {
 	previous *run                     // the newest complete run; empty if there is none
 	checked  map[string]file          // by path: files that this process has written or read completely
 	starts   map[string]record.Offset // by topic id and partition: where the logs began at the first attempt
+	safe     map[string]record.Offset // like starts: the files of this run need no tombstone below these offsets
 
 	hasTiered  bool             // the server has tiered topics
 	unreadable map[string]error // by topic id; nil until the run goes on without such topics
@@ -37,6 +38,7 @@ type backingUp struct {
 
 func (b *backingUp) run(ctx context.Context, c *trunkline.Client) error {
 	b.client, b.previous, b.checked, b.starts = c, &run{}, make(map[string]file), make(map[string]record.Offset)
+	b.safe = make(map[string]record.Offset)
 	defer func() {
 		if b.dir != nil {
 			b.dir.close()
@@ -96,7 +98,7 @@ func (b *backingUp) attempt(ctx context.Context) (*run, error) {
 	}
 	now, err := b.topics(ctx)
 	if err == nil && slices.ContainsFunc(now.Topics, func(t backup.Topic) bool { return t.UsesTransactions() }) {
-		err = b.advanceToCut(ctx, r)
+		err = b.advanceToCut(ctx, r, now)
 		if err == nil {
 			now, err = b.topics(ctx)
 		}

@@ -50,6 +50,9 @@ func (b *backingUp) copyCleaned(ctx context.Context, c *copying, syncs *errgroup
 			stored += f.Bytes
 		}
 	}
+	key := logKey(c.topic.ID, c.id)
+	safe = max(safe, min(b.safe[key], c.next))
+	delete(b.safe, key)
 	again := state.Purged > safe || stored > staleFactor*state.Bytes+staleBytes
 	for range roundsMax {
 		c.miss(c.next, state.Start)
@@ -73,6 +76,7 @@ func (b *backingUp) copyCleaned(ctx context.Context, c *copying, syncs *errgroup
 		}
 		again = now.Purged > safe || now.LeaderEpoch != state.LeaderEpoch || state.Unsure > safe && c.holes[1] > safe
 		if err == nil && !again && !c.mayLack(&now) {
+			b.safe[key] = max(safe, c.next)
 			return nil
 		}
 		state, safe = now, max(safe, c.next)

@@ -1,6 +1,7 @@
 package backupcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,10 +13,14 @@ import (
 )
 
 // advanceToCut moves a run that may split transactions to a later state that splits none. It copies only what the logs
-// have gained since, so that the cleaner has little time to pass the cut.
+// have gained since, so that the cleaner has little time to pass the cut. now has the present topics.
 //
-// Queues stay as they were copied. A later copy could lack a job that a transaction after the cut has acknowledged.
-func (b *backingUp) advanceToCut(ctx context.Context, r *run) error {
+// Queues are copied before the release, because a later commit could delete a job whose results the run leaves out.
+func (b *backingUp) advanceToCut(ctx context.Context, r *run, now backup.Topics) error {
+	queues, _ := splitQueues(now)
+	if err := b.copyAll(ctx, &run{Number: r.Number}, queues); err != nil { // so that commits wait only for the newest jobs
+		return err
+	}
 	var cut backup.Cut
 	err := b.ask(ctx, b.client, "BACKUP CUT", nil, &cut)
 	if errors.Is(err, errcode.Of(errcode.BadArgs)) {
@@ -24,29 +29,36 @@ func (b *backingUp) advanceToCut(ctx context.Context, r *run) error {
 	if err != nil {
 		return err
 	}
-	r.Groups = replaceGroups(r.Groups, cut.Groups)
-	queues := make(map[string]topic)
-	for _, t := range r.Topics {
-		if t.IsQueue() {
-			queues[t.ID] = t
-		}
-	}
-	r.Missed = slices.DeleteFunc(r.Missed, func(m missed) bool { // the next copy finds those of the other topics again
-		return !slices.ContainsFunc(r.Topics, func(t topic) bool { return t.Name == m.Topic && t.IsQueue() })
-	})
-	var kept []topic
-	cut.Topics.Topics = slices.DeleteFunc(cut.Topics.Topics, func(t backup.Topic) bool {
-		earlier, isKept := queues[t.ID]
-		if isKept {
-			kept = append(kept, earlier)
-		}
-		return isKept
-	})
 	b.isAtCut = true
 	defer func() { b.isAtCut = false }()
-	err = b.copyAll(ctx, r, cut.Topics)
-	r.Topics = append(r.Topics, kept...)
+	r.Groups = replaceGroups(r.Groups, cut.Groups)
+	r.Missed = nil // the next copies find them again
+	queues, others := splitQueues(cut.Topics)
+	err = b.copyAll(ctx, r, queues)
+	if cut.Hold != 0 {
+		err = cmp.Or(err, b.ask(context.WithoutCancel(ctx), b.client, fmt.Sprint("BACKUP RELEASE ", cut.Hold), nil, nil))
+	}
+	if err != nil {
+		return err
+	}
+	copied := r.Topics
+	err = b.copyAll(ctx, r, others)
+	r.Topics = append(r.Topics, copied...)
 	return err
+}
+
+// splitQueues separates the work queues and interest streams from the other topics.
+func splitQueues(all backup.Topics) (queues, others backup.Topics) {
+	others = all
+	others.Topics = nil
+	for _, t := range all.Topics {
+		if t.IsQueue() {
+			queues.Topics = append(queues.Topics, t)
+		} else {
+			others.Topics = append(others.Topics, t)
+		}
+	}
+	return queues, others
 }
 
 // replaceGroups returns the later states of groups, and the earlier states of the groups that have no later one.

@@ -34,6 +34,8 @@ type Topics struct {
 type Cut struct {
 	Topics
 	Groups []Group `json:"groups"`
+	// Hold is the id for BACKUP RELEASE, until which no transaction commits. It is 0 if there is nothing to release.
+	Hold uint64 `json:"hold,omitempty,string"`
 }
 
 // Topic is a topic without its records.

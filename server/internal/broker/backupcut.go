@@ -6,7 +6,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
-	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -37,8 +36,8 @@ func (bk *Backups) markUndecided(ctx context.Context, t *backup.Topic, id partit
 	if fault != nil {
 		return fault
 	}
-	// A log that ends before its open transactions needs no wait for them. Positions of imports and dead letters need the end.
-	needsEnd := reply.IsInterleaved || l.Imports != nil || t.Bridging.Subjects[bridging.Copied] != nil
+	// A log that ends before its open transactions needs no wait for them. The positions of imports need the end.
+	needsEnd := reply.IsInterleaved || l.Imports != nil
 	if len(reply.Undecided) > 0 && !needsEnd {
 		l.End = max(reply.Undecided[0].From, l.Start)
 		return nil

@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"math/rand/v2"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
@@ -17,22 +18,23 @@ func (a backupAdmin) exportTopics(ctx context.Context, r request.Backup) (backup
 	return all, metadataError(err)
 }
 
-// cut answers BACKUP CUT.
+// cut answers BACKUP CUT. After a success, commits stay delayed until BACKUP RELEASE.
 func (a backupAdmin) cut(ctx context.Context) (cut backup.Cut, fault *errcode.Error) {
-	readEnds := func(ctx context.Context) (fault *errcode.Error) {
+	if a.broker.Groups().Topic() != nil { // otherwise there is no coordinator, and so no transaction
+		cut.Hold = rand.Uint64() | 1
+		cut.Groups, fault = a.svc.opt.Groups.Hold(ctx, cut.Hold)
+	}
+	if fault == nil {
 		cut.Topics, fault = a.exportTopics(ctx, request.Backup{Cleaned: true, Tiered: true})
-		if fault != nil {
-			return fault
-		}
-		return metadataError(a.broker.Backups().MarkUndecided(ctx, cut.Topics.Topics))
 	}
-	if a.broker.Groups().Topic() == nil { // there is no coordinator, and so no transaction
-		fault = readEnds(ctx)
-		return cut, fault
+	if fault == nil {
+		fault = metadataError(a.broker.Backups().MarkUndecided(ctx, cut.Topics.Topics))
 	}
-	groups, fault := a.svc.opt.Groups.Cut(ctx, readEnds)
-	for _, g := range groups {
-		cut.Groups = append(cut.Groups, a.exported(g))
+	if fault != nil && cut.Hold != 0 {
+		_ = a.svc.opt.Groups.Release(ctx, cut.Hold) // a hold also ends by itself
+	}
+	for i, g := range cut.Groups {
+		cut.Groups[i] = a.exported(g)
 	}
 	return cut, fault
 }

@@ -1,9 +1,7 @@
 package roster
 
 import (
-	"cmp"
 	"context"
-	"math/rand/v2"
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
@@ -35,9 +33,10 @@ func serveExportAll(ctx context.Context, _ *Roster, c *term, _ target) ([]backup
 	return c.ExportAll(ctx)
 }
 
-// Cut exports the groups and then calls readEnds, while no transaction is committed. So each transaction is either
-// complete in the groups and below these ends, or undecided.
-func (r *Roster) Cut(ctx context.Context, readEnds func(context.Context) *errcode.Error) ([]backup.Group, *errcode.Error) {
+// Hold stops all coordinators from committing transactions, and then exports the groups. Until Release with the same id,
+// or for txnrun.HoldTime, each transaction is either complete in the groups and the logs, or undecided. Call Release also
+// after an error.
+func (r *Roster) Hold(ctx context.Context, id uint64) ([]backup.Group, *errcode.Error) {
 	if fault := r.broker.Levels().Check(broker.Level11, "a backup of topics with transactions"); fault != nil {
 		return nil, fault
 	}
@@ -48,26 +47,24 @@ func (r *Roster) Cut(ctx context.Context, readEnds func(context.Context) *errcod
 	if fault != nil {
 		return nil, fault
 	}
-	id := rand.Uint64()
-	held, cancel := context.WithTimeout(ctx, txnrun.HoldTime)
+	ctx, cancel := context.WithTimeout(ctx, txnrun.HoldTime)
 	defer cancel()
 	_, fault = askEach(partitions, func(cp *Partition) (struct{}, *errcode.Error) {
-		return callHold.ask(held, r, holdArgs{target{cp.id}, id})
+		return callHold.ask(ctx, r, holdArgs{target{cp.id}, id})
 	})
-	var groups [][]backup.Group
-	if fault == nil {
-		groups, fault = askEach(partitions, func(cp *Partition) ([]backup.Group, *errcode.Error) { return callExportAll.ask(held, r, target{cp.id}) })
+	if fault != nil {
+		return nil, fault
 	}
-	if fault == nil {
-		fault = readEnds(held)
-	}
-	releasing, stop := context.WithTimeout(context.WithoutCancel(ctx), txnrun.HoldTime)
-	defer stop()
-	_, lost := askEach(partitions, func(cp *Partition) (struct{}, *errcode.Error) {
-		return callRelease.ask(releasing, r, holdArgs{target{cp.id}, id})
+	groups, fault := askEach(partitions, func(cp *Partition) ([]backup.Group, *errcode.Error) { return callExportAll.ask(ctx, r, target{cp.id}) })
+	return slices.Concat(groups...), fault
+}
+
+// Release ends a hold. It returns nil only if no transaction was committed since Hold.
+func (r *Roster) Release(ctx context.Context, id uint64) *errcode.Error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), txnrun.HoldTime)
+	defer cancel()
+	_, fault := askEach(r.Partitions(), func(cp *Partition) (struct{}, *errcode.Error) {
+		return callRelease.ask(ctx, r, holdArgs{target{cp.id}, id})
 	})
-	if len(r.Partitions()) > len(partitions) {
-		lost = errcode.New(errcode.TransactionBusy, "the cluster got another coordinator during the request", "try again")
-	}
-	return slices.Concat(groups...), cmp.Or(fault, lost)
+	return fault
 }

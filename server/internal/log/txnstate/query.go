@@ -90,7 +90,7 @@ func (t *Tracker) Decided(from record.Offset) (end record.Offset, aborted Ranges
 }
 
 // Undecided returns the records below end that belong to transactions without a marker. It also reports whether
-// committed transactions may have records among or after them.
+// other records may be among or after them.
 func (t *Tracker) Undecided(end record.Offset) (records Ranges, isInterleaved bool, err error) {
 	err = t.inspect(func(s *state) {
 		for _, one := range s.Open {
@@ -98,12 +98,7 @@ func (t *Tracker) Undecided(end record.Offset) (records Ranges, isInterleaved bo
 		}
 		records = records.Without(Ranges{{From: end, To: math.MaxInt64}})
 		first := s.firstOpen()
-		if first >= end || s.hidden.Live(first, end) == records.Count() {
-			return
-		}
-		for _, ended := range s.Ended {
-			isInterleaved = isInterleaved || ended.Offset > first
-		}
+		isInterleaved = first < end && s.hidden.Live(first, end) != records.Count()
 	})
 	return records, isInterleaved, err
 }

@@ -59,3 +59,27 @@ func TestBackupSplitsNoneOfOverlappingTransactions(t *testing.T) {
 		}
 	}
 }
+
+func TestBackupAtACutHasTheOutputOfEachCommittedOffset(t *testing.T) {
+	t.Parallel()
+	source := harness.Start(t, "--kafka", "127.0.0.1:0")
+	from, to, dir := connect(t, source.Client), connect(t, harness.Start(t).Client), t.TempDir()
+	from.run(`trunkline request '$JS.API.STREAM.CREATE.Q' '{"name":"Q","subjects":["q"],"retention":"workqueue"}'`, 0)
+	from.run("trunkline topic create out && trunkline pub in a && trunkline group create g", 0)
+	kafkaconn.NewTransactor(t, source.Kafka, "first").Write("out", "first").Commit()
+	var open *kafkaconn.Transactor
+	atCut := intercept(t, source.Client, "BACKUP CUT", func() bool {
+		open = kafkaconn.NewTransactor(t, source.Kafka, "open").Write("out", "undecided")
+		from.run("trunkline pub out plain && trunkline pub q job && trunkline group seek g in/0@1", 0)
+		return false
+	})
+	var committing sync.WaitGroup
+	atRelease := intercept(t, atCut, "BACKUP RELEASE", func() bool {
+		committing.Go(func() { open.Commit() })
+		return false
+	})
+	from.run("trunkline backup "+dir+" -s "+atRelease, 0)
+	committing.Wait()
+	to.run("trunkline restore "+dir, 0)
+	to.run("echo : $(trunkline sub out@earliest Q@earliest --exit) :", 0, ": first plain job :")
+}
