@@ -27,11 +27,10 @@ type restoring struct {
 	noUsers            bool
 	isOpen             bool // see backup.RestoreCheck
 
-	client   *trunkline.Client
-	dir      *directory
-	targets  []*target
-	byID     map[string]*target // by the id in the backup
-	refusals []error            // of the groups that did not get their offsets
+	client  *trunkline.Client
+	dir     *directory
+	targets []*target
+	byID    map[string]*target // by the id in the backup
 }
 
 // target is a topic of the backup with its state at the server.
@@ -63,7 +62,7 @@ func (r *restoring) run(ctx context.Context, c *trunkline.Client) (err error) {
 			"trunkline doctor names the unfinished topics. To abandon the restore, delete them with trunkline topic rm.")
 		return err
 	}
-	return errors.Join(append(r.refusals, r.restoreUsers(ctx, from.Users))...)
+	return r.restoreUsers(ctx, from.Users)
 }
 
 // check finds what would stop the restore, before anything is changed.
@@ -319,9 +318,8 @@ func (r *restoring) restoreGroup(ctx context.Context, g backup.Group) error {
 	}
 	switch {
 	case result.Refused:
-		r.refusals = append(r.refusals, fmt.Errorf("group %s is not restored, because it exists with a different share setting; "+
-			"delete it with trunkline group rm %s, and repeat the restore", g.Name, errcode.Quote(g.Name)))
-		return nil
+		return fmt.Errorf("group %s is not restored, because it exists with a different share setting; "+
+			"delete it with trunkline group rm %s, and repeat the restore", g.Name, errcode.Quote(g.Name))
 	case result.Differs:
 		r.note("group %s exists and keeps its other settings; it received only the committed offsets in restored topics", g.Name)
 	}
