@@ -289,7 +289,7 @@ func (s *Set) Refusal(user string, action Action, on Resource) *errcode.Error {
 	switch {
 	case d.Rule != nil && on.Kind == "topic" && !d.Rule.reaches(on):
 		return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("a rule denies %.256s, whose messages that topic may have; "+
-			"an administrator removes that rule, or deletes these messages and then narrows the topic to other subjects", d.Rule.On))
+			"an administrator removes that rule, or keeps the other messages in another topic; see docs/reference/permissions.md", d.Rule.On))
 	case d.Rule != nil:
 		return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("a rule denies it, which trunkline acl ls %s shows", errcode.Quote(user)))
 	case d.Reason != noRule:

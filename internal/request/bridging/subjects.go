@@ -14,7 +14,7 @@ type Subjects map[string][]string
 // The keys of Subjects that are no users. No reference begins with a space.
 const (
 	Former = " former" // the topic has recorded these subjects before
-	Copied = " copied" // sources or dead letters bring records with these subjects
+	Copied = " copied" // the records of these subjects came from elsewhere, or a transform may have renamed them
 )
 
 // subjectsBytesMax limits Subjects, which shares the metadata of its topic.
@@ -28,6 +28,11 @@ func (s Subjects) Has(user, pattern string) bool {
 		}
 	}
 	return false
+}
+
+// HasAll works like Has for several patterns.
+func (s Subjects) HasAll(user string, patterns []string) bool {
+	return !slices.ContainsFunc(patterns, func(p string) bool { return !s.Has(user, p) })
 }
 
 // With adds patterns to those of a user. Beyond the size limit, wider patterns replace the longest ones.
@@ -45,23 +50,20 @@ func (s Subjects) With(user string, patterns []string) Subjects {
 	return next
 }
 
-// Without removes patterns that the topic has recorded itself.
+// Without removes patterns for all users, except for those that Copied covers.
 func (s Subjects) Without(patterns []string) Subjects {
-	patterns = sorted(slices.Clone(patterns))
-	rest := s.mapped(func(p string) string {
+	patterns = sorted(slices.DeleteFunc(slices.Clone(patterns), func(p string) bool { return s.Has(Copied, p) }))
+	return s.mapped(func(p string) string {
 		if _, found := slices.BinarySearch(patterns, p); found {
 			return ""
 		}
 		return p
 	})
-	return rest.With(Copied, s[Copied])
 }
 
-// Recorded returns the patterns that the topic has recorded itself, sorted.
-func (s Subjects) Recorded() []string {
-	own := maps.Clone(s)
-	delete(own, Copied)
-	return own.All()
+// Removable returns the patterns that Without can remove, sorted.
+func (s Subjects) Removable() []string {
+	return slices.DeleteFunc(s.All(), func(p string) bool { return s.Has(Copied, p) })
 }
 
 // All returns the patterns of all users, sorted.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -221,6 +222,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	if n.attached != nil {
 		meta.Tier = tiercatalog.AttachedTo(n.attached.ID)
 		meta.Transactions = n.attached.Transactions
+		meta.Bridging.Subjects = meta.Bridging.Subjects.With(bridging.Copied, n.attached.Bridging.Subjects.All())
 	}
 	if meta.Partitions == 0 {
 		meta.Partitions = b.Creation().Partitions

@@ -27,13 +27,9 @@ func (t *Topic) ConfiguredSubjects() []string {
 	return t.Set.Patterns()
 }
 
-// CopiedSubjects returns patterns for the subjects that copies of the topic's records have.
-func (t *Topic) CopiedSubjects() []string {
-	if t.IsRecording() {
-		return t.RecordedSubjects()
-	}
-	return append(t.RecordedSubjects(), t.Meta.Name)
-}
+// CopiedSubjects returns patterns for the subjects that copies of the topic's records have. A record without a subject has
+// the topic's name.
+func (t *Topic) CopiedSubjects() []string { return append(t.RecordedSubjects(), t.Meta.Name) }
 
 // RecordedSubjects returns Topic.RecordedSubjects of the topics of Matching.
 func (tt *Table) RecordedSubjects(pattern string) (subjects []string) {
@@ -59,8 +55,7 @@ func (tt *Table) DeclaredSubjects(reference, pattern string) (subjects []string)
 
 // NoteCopies stores that a topic is about to get copies of records with some subjects, unless that is stored already.
 func (b *Broker) NoteCopies(ctx context.Context, t *Topic, subjects []string) error {
-	noted := t.Current().Meta.Bridging.Subjects
-	if !slices.ContainsFunc(subjects, func(p string) bool { return !noted.Has(bridging.Copied, p) }) {
+	if t.Current().Meta.Bridging.Subjects.HasAll(bridging.Copied, subjects) {
 		return nil
 	}
 	add := func(m *catalog.Topic) { m.Bridging.Subjects = m.Bridging.Subjects.With(bridging.Copied, subjects) }
@@ -85,6 +80,9 @@ func (t *Topic) subjectsAfter(set *setting.Topic, reference string) bridging.Sub
 	next := Topic{Set: *set, Transform: compileTransform(set)}
 	dropped := PatternsNotIn(t.ConfiguredSubjects(), next.ConfiguredSubjects())
 	subjects := t.Meta.Bridging.Subjects.With(bridging.Former, dropped)
+	if t.Transform != nil { // the records do not show under which subjects they were published
+		subjects = subjects.With(bridging.Copied, t.Set.Patterns())
+	}
 	return declare(subjects, reference, PatternsNotIn(set.Patterns(), t.Set.Patterns()))
 }
 

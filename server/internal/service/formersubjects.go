@@ -24,7 +24,7 @@ func (s *Service) forgetFormerSubjects(ctx context.Context, name string) {
 	if t == nil || s.users.Load().IsEmpty() {
 		return
 	}
-	former := broker.PatternsNotIn(t.Meta.Bridging.Subjects.Recorded(), t.ConfiguredSubjects())
+	former := broker.PatternsNotIn(t.Meta.Bridging.Subjects.Removable(), t.ConfiguredSubjects())
 	if len(former) == 0 {
 		return
 	}

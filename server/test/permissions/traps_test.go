@@ -119,6 +119,12 @@ func revokedSubjects(w *world) {
 	w.lacks(w.refused(u, "topic:wage.", "GET own.copy"), treasure)
 	w.do("ACL ADD " + u.name + " consume topic:wage.>")
 	w.allowed(u, treasure, "GET own.copy")
+
+	u = w.add("renamer", "consume topic:fee.>", "consume,produce topic:ownfee.>", "consume,create,alter topic:ownfee")
+	w.allowed(u, `"created"`, api("STREAM.CREATE.ownfee", `{"name":"ownfee","subjects":["fee.>"],"subject_transform":{"src":"fee.>","dest":"ownfee.>"}}`))
+	w.do("ACL DELETE "+u.name+" consume topic:fee.>", "SEND fee.anna "+treasure)
+	w.allowed(u, `"created"`, api("STREAM.UPDATE.ownfee", `{"name":"ownfee","subjects":["ownfee.>"]}`))
+	w.lacks(w.refused(u, "topic:fee.", "GET ownfee"), treasure)
 }
 
 func privateSubjects(w *world) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -142,9 +143,15 @@ func (at *Attachments) alterAttached(ctx context.Context, t *Served, change Chan
 	return at.changer.Alter(ctx, t, change)
 }
 
-// follow gives an attached topic the partitions and the flag for transactions that it has in the bucket.
+// follow gives an attached topic the subjects, the partitions and the flag for transactions that it has in the bucket.
 func (at *Attachments) follow(ctx context.Context, t *Served, source *Description) error {
 	t = t.Current()
+	if subjects := source.Bridging.Subjects.All(); !t.Meta.Bridging.Subjects.HasAll(bridging.Copied, subjects) {
+		add := func(m *catalog.Topic) { m.Bridging.Subjects = m.Bridging.Subjects.With(bridging.Copied, subjects) }
+		if err := at.alterAttached(ctx, t, Change{State: add}); err != nil {
+			return err
+		}
+	}
 	if source.Transactions && !t.Meta.Transactions {
 		if err := at.alterAttached(ctx, t, Change{Transactions: true}); err != nil {
 			return err
