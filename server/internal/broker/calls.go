@@ -152,7 +152,7 @@ func (b *Broker) registerCalls() {
 			return b.tiering.SeeToken(ctx, a.Owner), nil
 		}),
 		callOrigin.Handler(func(_ context.Context, asking catalog.BrokerIncarnation) (datadir.Origin, error) {
-			return b.originFor(asking), nil
+			return b.originFor(asking)
 		}),
 		callLinks.Handler(func(ctx context.Context, _ call.NoArgs) (int64, error) { return b.links.reload(ctx) }),
 		callFollowers.Handler(func(ctx context.Context, id catalog.PartID) (map[int32]replica.FollowerStatus, error) {

@@ -2,8 +2,8 @@ package broker
 
 import (
 	"context"
+	"errors"
 	"iter"
-	"maps"
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
@@ -148,22 +148,23 @@ func (ps tierPeers) SeeToken(ctx context.Context, owner string) map[int32]string
 	return askOthers(ctx, ps.Peers, callSeeToken, ownerArgs{owner})
 }
 
-func (ps tierPeers) Origins(ctx context.Context) []datadir.Origin {
+func (ps tierPeers) Origins(ctx context.Context) (_ []datadir.Origin, isComplete bool) {
 	if !ps.inCluster() {
-		return nil
+		return nil, true
 	}
-	return slices.Collect(maps.Values(askOthers(ctx, ps.Peers, callOrigin, ps.cluster.Self())))
+	all, unanswered := Survey(ctx, ps.Peers, callOrigin, ps.cluster.Self())
+	return all, len(unanswered) == 0
 }
 
 // originFor answers callOrigin. A copy of the metadata has the addresses of the original brokers, so the asking broker may
 // belong to a copy of this cluster.
-func (b *Broker) originFor(asking catalog.BrokerIncarnation) datadir.Origin {
+func (b *Broker) originFor(asking catalog.BrokerIncarnation) (datadir.Origin, error) {
 	state, _ := b.peers.State()
 	isMember := slices.ContainsFunc(state.Members, func(m Member) bool { return m.ID == asking.Broker && m.Incarnation == asking.Incarnation })
 	if !isMember {
-		return datadir.Unmarked
+		return datadir.Unmarked, errors.New("the asking broker is no member of this cluster")
 	}
-	return b.tiering.Origin()
+	return b.tiering.Origin(), nil
 }
 
 func (ps tierPeers) Status(ctx context.Context, topic string) map[int32]map[int]answer.Tier {

@@ -18,6 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim/membucket"
@@ -59,7 +60,7 @@ func (directLink) Receive(context.Context) error      { return nil }
 
 func withFixture(t *testing.T, test func(f *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &fakeHost{exists: true, level: level8, set: setting.Defaults(), extent: Extent{End: 10}}
+		h := &fakeHost{exists: true, level: level8, set: setting.Defaults(), extent: Extent{End: 10}, origins: make([]datadir.Origin, 3)}
 		h.set.Tier.IsOn = true
 		h.set.RetentionTime = 0
 		h.meta = catalog.Topic{Name: "t", ID: otherID, State: catalog.Live, Partitions: 2, Epochs: make([]record.Epoch, 2), Settings: h.set.Text()}

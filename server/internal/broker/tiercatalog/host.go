@@ -80,8 +80,8 @@ type Calls interface {
 	SaveToken(ctx context.Context) int
 	// SeeToken returns the results of Tiering.SeeToken by broker.
 	SeeToken(ctx context.Context, owner string) map[int32]string
-	// Origins returns the results of Tiering.Origin.
-	Origins(ctx context.Context) []datadir.Origin
+	// Origins returns the results of Tiering.Origin, and whether all brokers have answered.
+	Origins(ctx context.Context) (_ []datadir.Origin, isComplete bool)
 	// Status returns the results of Tiering.OwnStatus by broker.
 	Status(ctx context.Context, topic string) map[int32]map[int]answer.Tier
 	// ReportTightDisk calls Tiering.NoteTightDisk.

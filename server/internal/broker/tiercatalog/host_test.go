@@ -22,7 +22,7 @@ import (
 
 // fakeHost implements the interfaces of host.go for broker 1 and at most one topic.
 type fakeHost struct {
-	origins [3]datadir.Origin // of this broker's directory, and of the others
+	origins []datadir.Origin // of this broker's directory, and of those of the two others that answer
 	exists  bool
 	meta    catalog.Topic
 	set     setting.Topic
@@ -84,8 +84,10 @@ func (h *fakeHost) SeeToken(context.Context, string) map[int32]string {
 	return map[int32]string{2: h.complaint}
 }
 
-func (h *fakeHost) Origins(context.Context) []datadir.Origin { return h.origins[1:] }
-func (h *fakeHost) Origin() datadir.Origin                   { return h.origins[0] }
+func (h *fakeHost) Origins(context.Context) ([]datadir.Origin, bool) {
+	return h.origins[1:], len(h.origins) == 3
+}
+func (h *fakeHost) Origin() datadir.Origin { return h.origins[0] }
 
 func (h *fakeHost) MarkOriginal() error {
 	h.origins[0] = datadir.Original

@@ -26,6 +26,8 @@ var (
 
 	// errCopied can end without a takeover, when a broker with its original directory starts.
 	errCopied = fmt.Errorf("%w", ErrLost)
+	// errUnconfirmed is not ErrLost, because that ends deletions and replaces the owner.
+	errUnconfirmed = errors.New("this data directory was moved or copied, and not all brokers have answered whether theirs is the original")
 )
 
 // OwnerOptions configure an Owner.
@@ -39,8 +41,8 @@ type OwnerOptions struct {
 	// CheckBrokers returns an error if another broker cannot read the token of an owner.
 	CheckBrokers func(ctx context.Context, owner string) error
 	Directory    Directory
-	// Origins returns the origins of the other brokers' directories.
-	Origins func(ctx context.Context) []datadir.Origin
+	// Origins returns the origins of the other brokers' directories, and whether all have answered.
+	Origins func(ctx context.Context) (_ []datadir.Origin, isComplete bool)
 	Logger  *slog.Logger
 }
 
@@ -147,6 +149,12 @@ func (w *Owner) Owns(ctx context.Context, owner string, fresh bool) error {
 	return err
 }
 
+// IsFrozen implements tier.Options.IsFrozen. The takeover of one topic leaves the others with the former owner.
+func (w *Owner) IsFrozen(owner string) bool {
+	present := w.ID()
+	return w.opt.Directory.Origin() == datadir.Copied || present != "" && present != owner
+}
+
 // freshToken precedes a deletion. Copies of the cluster that are older than the delay do not know this token, unless the
 // bucket has been full since.
 func (w *Owner) freshToken(ctx context.Context, owner string) (token, error) {
@@ -219,14 +227,16 @@ func (w *Owner) checkDirectory(ctx context.Context) error {
 	if own == datadir.Original {
 		return nil
 	}
-	all := append(w.opt.Origins(ctx), own)
-	if slices.Contains(all, datadir.Copied) && !slices.Contains(all, datadir.Original) {
+	others, isComplete := w.opt.Origins(ctx)
+	hasCopy := own == datadir.Copied || slices.Contains(others, datadir.Copied)
+	switch {
+	case slices.Contains(others, datadir.Original), !hasCopy && isComplete:
+		w.markOriginal()
+	case hasCopy && isComplete:
 		return errCopied
+	case hasCopy:
+		return errUnconfirmed
 	}
-	if ctx.Err() != nil { // the answers may be incomplete
-		return ctx.Err()
-	}
-	w.markOriginal()
 	return nil
 }
 

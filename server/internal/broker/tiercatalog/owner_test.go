@@ -103,6 +103,20 @@ func TestEnsureReplacesOnlyLostOrUnusedOwner(t *testing.T) {
 	}
 }
 
+func TestSilentBrokerLeavesTheOriginUndecided(t *testing.T) {
+	for name, row := range map[string]struct {
+		origin datadir.Origin
+		want   error
+	}{"first start": {datadir.Unmarked, nil}, "moved directory": {datadir.Copied, errUnconfirmed}} {
+		runRow(t, name, func(f *fixture) {
+			f.origins = []datadir.Origin{row.origin, datadir.Unmarked}
+			_, err := f.owner.Ensure(f.Context(), f.HasOwner)
+			f.wantError(err, row.want)
+			equal(f, "origin", f.Origin(), row.origin)
+		})
+	}
+}
+
 func TestCopiedDirectoryOwnsNothingWithoutAnOriginalBroker(t *testing.T) {
 	for name, row := range map[string]struct {
 		origins [3]datadir.Origin
@@ -115,9 +129,11 @@ func TestCopiedDirectoryOwnsNothingWithoutAnOriginalBroker(t *testing.T) {
 		"one directory of many": {[3]datadir.Origin{datadir.Copied, datadir.Copied, datadir.Original}, nil},
 	} {
 		runRow(t, name, func(f *fixture) {
-			f.origins = row.origins
+			f.origins = row.origins[:]
 			f.wantError(f.owner.Owns(f.Context(), "us", false), row.want)
 			f.wantError(f.owner.ChangeToken(f.Context()), row.want)
+			equal(f, "is frozen", f.owner.IsFrozen("us"), row.want != nil && row.origins[0] == datadir.Copied)
+			equal(f, "another owner is frozen", f.owner.IsFrozen("former"), true)
 			equal(f, "is marked", f.Origin() == datadir.Original, row.want == nil)
 			f.origins[1] = datadir.Original
 			f.must(f.owner.Owns(f.Context(), "us", false))

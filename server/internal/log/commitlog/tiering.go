@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -184,7 +185,7 @@ func (tr *Tiering) admit(g *writeGroup) *errcode.Error {
 	if g.isUrgent() && t.lent.End() >= t.cold.OwnUploadedEnd() {
 		return nil
 	}
-	if err := t.cold.Conflict(); err != nil {
+	if err := cmp.Or(t.cold.Conflict(), t.cold.CheckOwner()); err != nil {
 		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s takes no records, because %v", tr.cfg.address, err),
 			"nothing was written; if this cluster is to continue the topic, run trunkline tier takeover "+errcode.Quote(tr.cfg.name.Topic))
 	}

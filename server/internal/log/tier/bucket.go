@@ -29,6 +29,8 @@ type Options struct {
 	// Owns returns an error unless this cluster may change the bucket as an owner. If fresh is false, a recent answer is
 	// enough.
 	Owns func(ctx context.Context, owner string, fresh bool) error
+	// IsFrozen reports, without a request, whether this cluster is known to be only a copy of an owner. It may be nil.
+	IsFrozen func(owner string) bool
 	// KeepAll reports whether retention is paused.
 	KeepAll func() bool
 	Starts  Starts // nil: trims fail in a full store

@@ -192,6 +192,16 @@ func (l *Log) Conflict() error {
 	return nil
 }
 
+// CheckOwner returns an error if this cluster is only a copy of the log's owner.
+func (l *Log) CheckOwner() error {
+	if isFrozen := l.bucket.opt.IsFrozen; isFrozen != nil && isFrozen(l.identity.Owner) {
+		return errFrozen
+	}
+	return nil
+}
+
+var errFrozen = errors.New("this data directory is a copy, and the original may still write the topic")
+
 var errNotLoaded = errors.New("object storage has not answered yet")
 
 // loaded returns the view, or why there is none.
