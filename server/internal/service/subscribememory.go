@@ -27,13 +27,17 @@ const (
 // modestBytes is the memory up to which a client's subscriptions may use the room that is kept from larger clients.
 const modestBytes = 64 << 10
 
-// checkRoom refuses more memory for subscriptions. They may have three quarters of the budget. The rest is kept for clients
-// with few subscriptions and for running subscriptions that grow, so that one client cannot lock out the others.
+// checkRoom refuses more memory for subscriptions. They may have three quarters of the budget. An eighth is kept for clients
+// with few subscriptions, and another for running subscriptions that grow, so that new subscriptions cannot end those.
 func (s *Subscription) checkRoom(bytes int, isRunning bool) *errcode.Error {
 	svc := s.client.svc
 	limit := svc.budget.Max()
-	if !isRunning && s.client.subscribed.Load()+int64(bytes) > modestBytes {
+	switch {
+	case isRunning:
+	case s.client.subscribed.Load()+int64(bytes) > modestBytes:
 		limit = limit / 4 * 3
+	default:
+		limit = limit / 8 * 7
 	}
 	used := svc.subscribed.Load() + svc.opt.Router.Bytes() + svc.watchers.byName.Bytes()
 	if used+int64(bytes) <= limit {
