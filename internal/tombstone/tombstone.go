@@ -5,12 +5,9 @@
 package tombstone
 
 import (
-	"fmt"
 	"hash/maphash"
 	"slices"
 
-	"github.com/trunkline-mq/trunkline/protocol/answer"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
@@ -28,14 +25,6 @@ func NewIndex(keys ...[]byte) *Index {
 		x.byKey[maphash.Bytes(x.seed, key)] = nil
 	}
 	return x
-}
-
-// CheckSearchable returns an error if an open transaction hides records of a partition from a search. log may be nil.
-func CheckSearchable(id partition.ID, log *answer.Extent) *errcode.Error {
-	if log == nil || log.Delayed == 0 {
-		return nil
-	}
-	return errcode.New(errcode.TransactionBusy, fmt.Sprintf("an open transaction hides records of partition %d", id), "try again when it has ended")
 }
 
 // Observe takes the next record of a partition. The id is partition.None for a record that the caller is publishing, and

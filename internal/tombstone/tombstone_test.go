@@ -3,9 +3,11 @@ package tombstone
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 func TestDeleteReturnsThePartitionsWithAValue(t *testing.T) {
@@ -43,10 +45,17 @@ func TestDeleteReturnsThePartitionsWithAValue(t *testing.T) {
 	}
 }
 
-func TestCheckSearchableRefusesHiddenRecords(t *testing.T) {
-	for log, isRefused := range map[*answer.Extent]bool{nil: false, {End: 3}: false, {End: 3, Delayed: 1}: true} {
-		if err := CheckSearchable(0, log); (err != nil) != isRefused {
-			t.Errorf("%+v: got %v", log, err)
-		}
+func TestAwaitSearchableWaitsOnlyForEarlierTransactions(t *testing.T) {
+	for step, isRefused := range map[record.Offset]bool{0: true, 1: false} {
+		synctest.Test(t, func(t *testing.T) {
+			log := answer.Extent{Delayed: 3} // some transaction is always open
+			err := AwaitSearchable(t.Context(), func() ([]*answer.Extent, error) {
+				log.HighWatermark += step
+				return []*answer.Extent{nil, &log}, nil
+			})
+			if (err != nil) != isRefused {
+				t.Errorf("step %d: got %v", step, err)
+			}
+		})
 	}
 }

@@ -142,7 +142,7 @@ var layers = map[string][]string{
 	"internal/setting":          {"protocol", "internal/patterntree"},
 	"internal/dirent":           {},
 	"internal/tlsconf":          {"internal/smallfile"},
-	"internal/tombstone":        {"protocol"},
+	"internal/tombstone":        {"protocol", "internal/backoff"},
 	"internal/typo":             {},
 	"internal/switchover":       {},
 	"internal/sys":              {},

@@ -71,14 +71,8 @@ func (s *keySearch) read(ctx context.Context) error {
 	if s.index == nil {
 		s.index = tombstone.NewIndex()
 	}
-	t, err := s.client.TopicInfo(ctx, string(s.to.Topic))
-	if err != nil {
+	if err := tombstone.AwaitSearchable(ctx, func() ([]*answer.Extent, error) { return s.extents(ctx) }); err != nil {
 		return err
-	}
-	for _, p := range t.Partitions {
-		if fault := tombstone.CheckSearchable(p.Partition, p.Log); fault != nil {
-			return fault
-		}
 	}
 	reader, err := s.client.NewConsumer(ctx, s.from, trunkline.UntilLatest(), trunkline.ReuseRecords())
 	if err != nil {
@@ -104,6 +98,17 @@ func (s *keySearch) read(ctx context.Context) error {
 		last := &records[len(records)-1]
 		s.from[last.Partition] = fmt.Sprintf("%s/%d@%d", last.Topic, last.Partition, last.Offset+1)
 	}
+}
+
+func (s *keySearch) extents(ctx context.Context) (all []*answer.Extent, _ error) {
+	t, err := s.client.TopicInfo(ctx, string(s.to.Topic))
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range t.Partitions {
+		all = append(all, p.Log)
+	}
+	return all, nil
 }
 
 // locate returns the partition that the topic chooses for a key, or partition.None after a failure.

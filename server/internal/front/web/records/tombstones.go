@@ -6,6 +6,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/tombstone"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -69,14 +70,18 @@ func (l *Log) spreadTombstones(ctx context.Context, client *service.Client, all 
 
 // readKeys passes all records of a topic to an index.
 func (l *Log) readKeys(ctx context.Context, client *service.Client, topic string, index *tombstone.Index) *errcode.Error {
-	t, err := service.Do(ctx, client, request.TopicInfo{Name: topic})
-	if err != nil {
-		return err
-	}
-	for _, p := range t.Partitions {
-		if err := tombstone.CheckSearchable(partition.ID(p.Partition), p.Extent); err != nil {
-			return err
+	extents := func() (all []*answer.Extent, _ error) {
+		t, fault := service.Do(ctx, client, request.TopicInfo{Name: topic})
+		if fault != nil {
+			return nil, fault
 		}
+		for _, p := range t.Partitions {
+			all = append(all, p.Extent)
+		}
+		return all, nil
+	}
+	if err := tombstone.AwaitSearchable(ctx, extents); err != nil {
+		return errcode.From(err, errcode.Timeout)
 	}
 	q := Query{Topic: topic, From: "earliest", Selects: func(r *Record) bool {
 		index.Observe(r.Partition, r.Key, r.Value)
