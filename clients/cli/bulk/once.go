@@ -26,6 +26,8 @@ type identified struct {
 	message trunkline.Message // a copy, for a retry
 	result  *trunkline.Result
 	done    func(trunkline.Ack, error)
+	ack     trunkline.Ack // set by Settle, like err
+	err     error
 }
 
 // PublishOnce works like Publish, but the topic discards the record if it has its MessageID already. The server checks that
@@ -63,13 +65,21 @@ func (p *Publisher) PublishOnce(ctx context.Context, to string, m *trunkline.Mes
 // Settle waits for the outcomes of the records of PublishOnce, and retries those that have failed temporarily. Call it
 // after each piece of the input, because the Publisher keeps copies of these records.
 func (p *Publisher) Settle(ctx context.Context) {
+	lastStored := make(map[string]int) // by key, the index of the last record that needs no retry
 	for i := range p.identified {
 		one := &p.identified[i]
-		ack, err := p.await(ctx, one.result)
-		if ctx.Err() == nil && (mayPass(err) || errors.Is(err, trunkline.ErrOutcomeUnknown)) {
-			ack, _, err = p.retry(ctx, one.to, &one.message)
+		one.ack, one.err = p.await(ctx, one.result)
+		if one.err == nil {
+			lastStored[string(one.message.Key)] = i
 		}
-		one.done(ack, err)
+	}
+	for i := range p.identified {
+		one := &p.identified[i]
+		isOvertaken := lastStored[string(one.message.Key)] > i // a retry would change the order, so the failure stands
+		if ctx.Err() == nil && !isOvertaken && (mayPass(one.err) || errors.Is(one.err, trunkline.ErrOutcomeUnknown)) {
+			one.ack, _, one.err = p.retry(ctx, one.to, &one.message)
+		}
+		one.done(one.ack, one.err)
 	}
 	p.identified = nil
 	p.identifiedBytes = 0
