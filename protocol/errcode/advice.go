@@ -186,7 +186,7 @@ var advice = map[Code]Advice{
 		"Stop the producer if it was replaced. Otherwise get a new id with PRODUCERID."},
 	TruncationEpoch: {"The FETCH has truncation_epoch -1, or the log may have been truncated since the epoch in the request.",
 		"Continue from the offset in the PART line, and send the epoch from that line as truncation_epoch."},
-	BrokerAway: {"The request is about the plugins of another broker, which is down or cannot be reached. A reload may still have happened.",
+	BrokerAway: {"The request needs another broker, which is down or cannot be reached. It may still have taken effect there.",
 		"trunkline cluster info shows the brokers. A broker that is down loads its plugins when it next starts."},
 	NotAuthenticated: {"The server requires authentication. The client has sent no credentials or wrong ones, its token has expired, " +
 		"or its user or credential was removed.",

@@ -79,7 +79,7 @@ func (cl *Cleaning) eraseLastMessages(ctx context.Context, t *Topic) *errcode.Er
 
 func notErased(cause error) *errcode.Error {
 	return errcode.New(errcode.StorageUnknown, "the message is deleted, but a replica has not erased it: "+cause.Error(),
-		"repeat the request until it reports that the sequence is not found")
+		"repair the log if it is corrupt, and repeat the request until it reports that the sequence is not found")
 }
 
 func (cl *Cleaning) eraseAll(ctx context.Context, t *Topic, args eraseArgs) error {

@@ -50,6 +50,9 @@ func eraseInSegment(ctx context.Context, own *commitlog.LocalReplica, at record.
 	if at >= own.Committed {
 		return errUncommitted
 	}
+	if isBlank(ctx, own.Log(), at) {
+		return nil
+	}
 	i := len(segments) - 1
 	for segments[i].Base > at {
 		i--
@@ -64,6 +67,29 @@ func eraseInSegment(ctx context.Context, own *commitlog.LocalReplica, at record.
 	return own.Replace(ctx, s.Base, s.Next, func(w io.Writer) error {
 		return copyErased(ctx, own.Log(), logRange{max(s.Base, own.Log().LogStart()), s.Next}, at, w)
 	})
+}
+
+// isBlank reports whether the log certainly has no contents at an offset, so that a repeated erasure rewrites nothing.
+func isBlank(ctx context.Context, l commitlog.Log, at record.Offset) bool {
+	r, err := l.Reader(ctx, at)
+	if err != nil {
+		return false
+	}
+	defer r.Idle()
+	b, err := r.Next(ctx, at+1)
+	if err != nil {
+		return false
+	}
+	var records codec.Reader
+	defer records.Close()
+	records.Reset(b, record.BatchBytesMax)
+	var one record.Record
+	for o, ok := records.Next(&one); ok; o, ok = records.Next(&one) {
+		if o == at {
+			return b.Control() || len(one.Key)+len(one.Value) == 0 && !slices.ContainsFunc(one.Headers, isErasable)
+		}
+	}
+	return records.Err() == nil
 }
 
 // logRange is the offsets [from, end).
@@ -102,6 +128,10 @@ func copyErased(ctx context.Context, l commitlog.Log, offsets logRange, at recor
 func blank(r *record.Record) {
 	r.Key = nil
 	r.Value = []byte{}
-	r.Headers = slices.DeleteFunc(r.Headers, func(h record.Header) bool { return !bytes.HasPrefix(bytes.ToLower(h.Key), []byte("nats-")) })
-	r.Headers = append(r.Headers, record.Header{Key: []byte(backup.ErasedHeader), Value: []byte("true")})
+	r.Headers = append(slices.DeleteFunc(r.Headers, isErasable), record.Header{Key: []byte(backup.ErasedHeader), Value: []byte{}})
+}
+
+func isErasable(h record.Header) bool {
+	isMark := string(h.Key) == backup.ErasedHeader && len(h.Value) == 0
+	return !isMark && !bytes.HasPrefix(bytes.ToLower(h.Key), []byte("nats-"))
 }
