@@ -74,7 +74,7 @@ func TestCleanerPurgesMarkersOnlyWhenAllReplicasHaveAppliedThem(t *testing.T) {
 			p.write("a", "busy")
 			p.do(p.End(true), nil)
 		}
-		scenario.Ask(t, leader, "TOPIC COMPACT a", "+OK")
+		scenario.Ask(t, leader, "TOPIC COMPACT a", "-ERR BROKER_AWAY")
 		<-time.After(10 * time.Second)
 		p.write("a", "open")
 		check := func(want string) {

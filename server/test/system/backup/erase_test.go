@@ -95,8 +95,9 @@ func TestMessageThatIsErasedDuringABackupIsNotRestoredBlank(t *testing.T) {
 	from, to, dir := connect(t, source.Client), connect(t, harness.Start(t).Client), t.TempDir()
 	const request = "trunkline request '$JS.API.STREAM."
 	from.run(request+`CREATE.S' '{"name":"S","subjects":["s"],"max_msgs":9}' && for v in a b c; do trunkline pub s $v; done`, 0)
-	from.run("trunkline backup "+dir+" -s "+beforeFirst(t, source.Client, "BACKUP READ", func() {
+	from.run("trunkline backup "+dir+" -s "+intercept(t, source.Client, "BACKUP READ", func() bool {
 		from.run(request+`MSG.DELETE.S' '{"seq":2}'`, 0, `"success":true`)
+		return false
 	}), 0)
 	to.run("trunkline restore "+dir, 0)
 	to.run("echo : $(trunkline sub S@earliest --exit --format '%o=%v ') :", 0, ": 0=a 2=c :")

@@ -27,7 +27,7 @@ func TestScheduleCommandsExplainMistakes(t *testing.T) {
 	s := harness.Start(t)
 	c := connect(t, s.Client)
 	api(t, dialNATS(s), "STREAM.CREATE.I", `{"name":"I","subjects":["i"],"retention":"interest"}`)
-	c.run("trunkline schedule enable I && trunkline pub i x --after 1h", 0, "I is an interest stream")
+	c.run("trunkline schedule enable I && trunkline pub i x --after 1h", 1, "I is an interest stream")
 	c.run("trunkline topic create plain && trunkline schedule enable plain", 1, "records no subjects")
 	c.run("trunkline topic create wide --partitions 2 && trunkline schedule enable wide", 1, "has 2 partitions")
 	c.run("trunkline topic create S --set 'subjects=s.>' && trunkline schedule enable S", 1, "default retention of 7d")

@@ -95,7 +95,7 @@ func TestGroupsOfASingleBrokerStayInTheFirstPartition(t *testing.T) {
 	scenario.CommitBilling(t, alone, "orders/0@0", "orders/0@1")
 	old := []string{"billing", "orders:workers", "audit"}
 	for _, name := range old[1:] {
-		scenario.Ask(t, alone, "GROUP CREATE "+name, "+OK")
+		scenario.Ask(t, alone, "GROUP CREATE "+name+" ack=none", "+OK")
 		scenario.Ask(t, alone, "GROUP SEEK "+name+" from=billing", "DATA")
 	}
 	alone.Term()
@@ -107,7 +107,7 @@ func TestGroupsOfASingleBrokerStayInTheFirstPartition(t *testing.T) {
 	added := scenario.CreateElsewhere(t, second, "billing")
 	scenario.Ask(t, second, "GROUP CREATE orders:late ack=none", "+OK") // it belongs to the groups of its topic
 	for _, name := range append(old, "orders:late") {
-		scenario.Ask(t, second, "GROUP CREATE "+name, "-ERR GROUP_EXISTS")
+		scenario.Ask(t, second, "GROUP CREATE "+name+" ack=none", "-ERR GROUP_EXISTS")
 		if g := scenario.GroupAt(t, second, name); g.Home != "__groups/0" {
 			t.Errorf("%+v", g)
 		}

@@ -169,7 +169,10 @@ func TestRecordsStayWhileTheirIDsAreRemembered(t *testing.T) {
 	s := open(t, harness.Start(t), "duplicate.window=1h")
 	s.run("trunkline pub t --key key0 --header Nats-Msg-Id:1 old", 0)
 	s.update(0, 1, "new")
-	s.compactTo(2)
+	s.run("trunkline topic compact t", 1, "duplicate.window")
+	if got := s.check(); got != 2 {
+		t.Errorf("%d records remain", got)
+	}
 	s.run("trunkline topic alter t --set duplicate.window=0", 0)
 	s.compactTo(1)
 }
