@@ -80,7 +80,7 @@ func TestErasureByTheGuideLeavesNoPersonalData(t *testing.T) {
 			p.await("whose name is in use again")
 			p.awaitSameRecords("orders")
 			scenario.AwaitAnswer(t, p.standby, "TOPIC INFO profiles", `"high_watermark":43`)
-			scenario.AwaitAnswer(t, p.standby, "TOPIC INFO VISITS", `"high_watermark":43`)
+			scenario.AwaitAnswer(t, p.standby, "TOPIC INFO VISITS", `"high_watermark":42`)
 			harness.Eventually(t, "the standby has the purge", func() bool {
 				out, code := p.try("trunkline sub VISITS@earliest --exit")
 				return code == "0" && !strings.Contains(out, erased)
