@@ -215,8 +215,13 @@ func (w *world) askAt(b *broker, u user, commands ...string) (got string) {
 	for _, command := range commands {
 		got += c.ask(command)
 	}
+	if hold := backupHold.FindStringSubmatch(got); hold != nil { // it would delay the transactions of later requests
+		c.expect("BACKUP RELEASE "+hold[1], "{}")
+	}
 	return got
 }
+
+var backupHold = regexp.MustCompile(`"hold":"(\d+)"`)
 
 // allowed fails unless the answers to commands contain want and no refusal.
 func (w *world) allowed(u user, want string, commands ...string) string {
