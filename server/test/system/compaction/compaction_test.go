@@ -135,7 +135,7 @@ func TestConflictingSettingsAreRefused(t *testing.T) {
 		{"TOPIC CREATE a compact.lag=-1", "BAD_SETTING"},
 		{"TOPIC CREATE a cleanup=compact storage=archive", "the store archive does not support compaction"},
 		{"TOPIC ALTER t retention.time=1h", "choose cleanup=compact,delete"},
-		{"TOPIC ALTER t partitions=2", "compaction never removes the records that such a key leaves"},
+		{"TOPIC ALTER t partitions=2", "accept_reorder=true"}, // t has no records
 		{"TOPIC ALTER t cleanup=compact,delete retention.time=1h", "+OK"},
 		{"TOPIC CREATE plain", "+OK"},
 		{"TOPIC COMPACT plain", "is not compacted"},
