@@ -79,6 +79,7 @@ type NewTopic struct {
 	Stream      json.RawMessage // see catalog.Topic
 	Chosen      ChosenReplicas  // must have passed CheckCounts
 	User        string          // see Alteration
+	Copied      []string        // the subjects of NoteCopies
 
 	restored *backup.RestoreTopic     // nil: it is not from a backup
 	attached *tiercatalog.Description // nil: it is not from the bucket
@@ -215,7 +216,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 		Adopt: n.Adopt, Stream: n.Stream,
 	}
 	meta.Settings = n.Set.Text()
-	meta.Bridging.Subjects = declare(nil, n.User, n.Set.Patterns())
+	meta.Bridging.Subjects = declare(nil, n.User, n.Set.Patterns()).With(bridging.Copied, n.Copied)
 	meta.Early = n.isEarly
 	meta.Pinned = !n.isEarly && n.Set.Replicas == 1
 	meta.Mirror = n.mirror

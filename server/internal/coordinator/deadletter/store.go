@@ -51,7 +51,7 @@ func (b Box) Store(ctx context.Context, all []Failed) []error {
 	errs := make([]error, len(all))
 	t, err := b.ensure(ctx)
 	if err == nil {
-		err = b.noteSubjects(ctx, t)
+		err = b.Broker.NoteCopies(ctx, t, b.subjects())
 	}
 	if err != nil {
 		for i := range errs {
@@ -193,7 +193,7 @@ func (b Box) ensure(ctx context.Context) (*broker.Topic, error) {
 	}
 	set := setting.Defaults()
 	set.RetentionTime = b.retention(set.RetentionTime)
-	t, err := b.Broker.CreateTopic(ctx, b.Topic, broker.NewTopic{Set: set, DeadLetters: true})
+	t, err := b.Broker.CreateTopic(ctx, b.Topic, broker.NewTopic{Set: set, DeadLetters: true, Copied: b.subjects()})
 	if fault, ok := errors.AsType[*errcode.Error](err); ok && fault.Code == errcode.TopicExists {
 		if t := b.Broker.Topics().Lookup([]byte(b.Topic)); t != nil {
 			return t, nil
@@ -221,21 +221,20 @@ func (b Box) ExpiresEarly() bool {
 // Keep prepares the topic for letters, if it exists.
 func (b Box) Keep(ctx context.Context) {
 	if t := b.Broker.Topics().Lookup([]byte(b.Topic)); t != nil {
-		_, _ = b.Broker.Seals().Seal(ctx, t) // Store retries, and reports a failure
-		_ = b.noteSubjects(ctx, t)           // Store retries this too
+		_, _ = b.Broker.Seals().Seal(ctx, t)          // Store retries, and reports a failure
+		_ = b.Broker.NoteCopies(ctx, t, b.subjects()) // Store retries this too
 		b.raiseRetention(ctx)
 	}
 }
 
-// noteSubjects makes the denials of the sources' subjects apply to the topic with their letters.
-func (b Box) noteSubjects(ctx context.Context, letters *broker.Topic) error {
-	var subjects []string
+// subjects returns the subjects of the sources, whose denials also apply to the topic with their letters.
+func (b Box) subjects() (subjects []string) {
 	for _, name := range b.Sources {
 		if t := b.Broker.Topics().Lookup([]byte(name)); t != nil {
 			subjects = append(subjects, t.CopiedSubjects()...)
 		}
 	}
-	return b.Broker.NoteCopies(ctx, letters, subjects)
+	return subjects
 }
 
 // raiseRetention raises the topic's retention.time to that of the sources, if that is allowed. It logs a failure.
