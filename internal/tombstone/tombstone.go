@@ -14,7 +14,7 @@ import (
 // Index has the partitions in which the newest record of a key has a value.
 type Index struct {
 	seed    maphash.Seed
-	byKey   map[uint64][]partition.ID // by the hash of the key
+	byKey   map[uint64][]partition.ID // the partitions for the hash of each key
 	hasEach bool                      // it adds each key that it observes
 }
 

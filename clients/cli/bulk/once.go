@@ -65,7 +65,7 @@ func (p *Publisher) PublishOnce(ctx context.Context, to string, m *trunkline.Mes
 // Settle waits for the outcomes of the records of PublishOnce, and retries those that have failed temporarily. Call it
 // after each piece of the input, because the Publisher keeps copies of these records.
 func (p *Publisher) Settle(ctx context.Context) {
-	lastStored := make(map[string]int) // by key, the index of the last record that needs no retry
+	lastStored := make(map[string]int) // the index of each key's last record that needs no retry
 	for i := range p.identified {
 		one := &p.identified[i]
 		one.ack, one.err = p.await(ctx, one.result)

@@ -43,7 +43,7 @@ type feed struct {
 
 	cursor *topiccursor.Cursor // used by the feed's goroutine; nil until the start position is resolved
 	fault  *errcode.Error      // why Open has not resolved it
-	bytes  int                 // that it counts against the budget until it ends
+	bytes  int                 // memory counted against the budget until the feed ends
 }
 
 func (s *Subscription) newFeed(t *broker.Topic) *feed {

@@ -24,7 +24,7 @@ type keySearch struct {
 	to     address.Address
 	// from has the address of the next record to read in each partition. It is empty if the tombstones go to the address in to.
 	from    []string
-	failure error            // of the description of the topic
+	failure error            // the error of describing the topic
 	index   *tombstone.Index // may be nil before the first tombstone
 	isFresh bool             // the topic was read after the present input
 }

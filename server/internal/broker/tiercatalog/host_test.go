@@ -22,7 +22,7 @@ import (
 
 // fakeHost implements the interfaces of host.go for broker 1 and at most one topic.
 type fakeHost struct {
-	origins []datadir.Origin // of this broker's directory, and of those of the two others that answer
+	origins []datadir.Origin // this broker's origin, and then the origins of the brokers that answer
 	exists  bool
 	meta    catalog.Topic
 	set     setting.Topic
