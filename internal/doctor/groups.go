@@ -148,7 +148,7 @@ func (d *Report) losses(ctx context.Context, g *answer.Group) {
 	switch topic := info.Settings["dead_letter"]; {
 	case strings.Contains(info.Records.DeadLetterError, "lacks the permission"):
 		d.Warn("groups", "give its owner the permission, or become the owner: trunkline group alter "+errcode.Quote(g.Name)+
-			" --set dead_letter="+errcode.Quote(topic),
+			" --set "+errcode.Quote("dead_letter="+topic),
 			"%s cannot store dead letters: %s", g.Name, info.Records.DeadLetterError)
 	case info.Records.DeadLetterError != "":
 		d.Warn("groups", "see trunkline topic info "+errcode.Quote(topic)+"; the failed records wait meanwhile",

@@ -15,6 +15,8 @@ func TestQuoteGivesTheShellOneWordAlsoInsideAnError(t *testing.T) {
 		{"jobs.>:q", `jobs.\>:q`, "jobs.>:q"},
 		{"*.$(echo):q", `\*.\$\(echo\):q`, "*.$(echo):q"},
 		{"`echo` \"a\";~\\!#", "\\`echo\\`\\ \\\"a\\\"\\;\\~\\\\\\!\\#", "`echo` \"a\";~\\!#"},
+		{"--force", `\ --force`, " --force"},
+		{"-", "-", "-"},
 		{"it's", `it\'s`, "it’s"},
 		{"a\nb\x1b\xff", `a\?b\?\?`, "a?b??"},
 	} {

@@ -81,3 +81,26 @@ func TestGroupSeekFailsAfterFirstRequest(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
+
+func TestASuggestedNameWithALeadingDashIsNoFlag(t *testing.T) {
+	server, err := tlfake.New()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	name := strings.ReplaceAll(errcode.Quote("--json"), `\`, "") // as a shell reads it
+	for _, step := range []struct {
+		args []string
+		want string
+	}{
+		{[]string{"pub", name, " -5"}, "--json/0@0 "},
+		{[]string{"get", name + "/0@0"}, " -5\n"},
+		{[]string{"group", "create", name}, "created --json"},
+		{[]string{"group", "rm", name, "--yes"}, "deleted --json"},
+	} {
+		got := runWith(t, t.Context(), nil, append(step.args, "-s", server.Address())...)
+		if got.code != 0 || !strings.HasPrefix(got.out, step.want) {
+			t.Errorf("%q: got %+v, want %q", step.args, got, step.want)
+		}
+	}
+}

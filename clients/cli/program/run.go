@@ -37,6 +37,7 @@ func (a *app) command() *cobra.Command {
 	root.SilenceUsage = true
 	root.CompletionOptions.DisableDefaultCmd = true
 	root.SetFlagErrorFunc(flagError)
+	root.PersistentPreRun = shell.UnquoteAll
 	a.shell.Server.Declare(root)
 	showVersion := root.Flags().Bool("version", false, "print this program's version")
 	named := root.RunE

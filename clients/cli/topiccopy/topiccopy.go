@@ -268,7 +268,7 @@ func checkRetention(there, source *trunkline.Topic) error {
 	needs.UsesCompaction = true // so that Text includes cleanup
 	var flags []string
 	for _, key := range keys {
-		flags = append(flags, "--set "+key+"="+errcode.Quote(needs.Text()[key]))
+		flags = append(flags, "--set "+errcode.Quote(key+"="+needs.Text()[key]))
 	}
 	return fmt.Errorf("%w: topic %s could delete records that %s keeps; first change it with trunkline topic alter and %s",
 		trunkline.ErrInvalid, there.Name, source.Name, strings.Join(flags, " "))

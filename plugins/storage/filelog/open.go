@@ -316,6 +316,6 @@ func (s *Store) setAside(which storage.Partition, reason string) error {
 // restoreAdvice returns the command that restores the valid records of a quarantined partition. It is short and
 // precedes the reason, because clients get only one line.
 func (s *Store) restoreAdvice(which storage.Partition, aside string) string {
-	return fmt.Sprintf("in the data directory, run `trunkline log repair %s/%s --to %s/%s`",
-		filepath.Base(s.disk.quarantine()), errcode.Quote(filepath.Base(aside)), filepath.Base(s.disk.logs()), errcode.Quote(which.String()))
+	return fmt.Sprintf("in the data directory, run `trunkline log repair %s --to %s`",
+		errcode.Quote(filepath.Base(s.disk.quarantine())+"/"+filepath.Base(aside)), errcode.Quote(filepath.Base(s.disk.logs())+"/"+which.String()))
 }

@@ -161,7 +161,7 @@ func (o *ownedSearch) addGroup(g *catalog.Group) {
 	name := group.Display(g.Name)
 	if letters := g.Settings[deadLetterKey]; letters != "" {
 		w := answer.OwnedWork{Kind: answer.WorkDeadLetters, Name: name,
-			Repair: "trunkline group alter " + errcode.Quote(name) + " --set dead_letter=" + errcode.Quote(letters)}
+			Repair: "trunkline group alter " + errcode.Quote(name) + " --set " + errcode.Quote("dead_letter="+letters)}
 		o.add(w, g.Owner, nil)
 	}
 	consumer := entry.ParseConsumer(g.Consumer)

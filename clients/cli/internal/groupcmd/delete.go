@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/words"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 func (cs *commands) removeGroupCommand() *cobra.Command {
@@ -33,7 +34,7 @@ func (cs *commands) removeGroupCommand() *cobra.Command {
 			return err
 		}
 		if cmd.Flags().Changed("topic") {
-			return cs.deletePositions(ctx, c, args[0], topic, f)
+			return cs.deletePositions(ctx, c, args[0], errcode.Unquote(topic), f)
 		}
 		if f.DryRun {
 			return cs.dryDeleteGroup(ctx, c, args[0], force)

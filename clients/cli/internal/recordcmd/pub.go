@@ -74,6 +74,7 @@ func (cs *commands) pubCommand() *cobra.Command {
 			"  trunkline pub orders 'order {{.Count}}' --key 'customer-{{random 2}}' --count 1000\n" +
 			"  trunkline sub orders@earliest --exit --json | trunkline pub copy --records",
 		Args:                  shell.ArgCount(1, 2),
+		PersistentPreRun:      shell.UnquoteFirst,
 		DisableFlagsInUseLine: true,
 		ValidArgsFunction:     cs.shell.CompleteTopics,
 	}

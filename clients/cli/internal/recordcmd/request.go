@@ -32,7 +32,7 @@ func (cs *commands) requestCommand() *cobra.Command {
 			"\n" +
 			"Exit code 1: the subject has no subscribers, or too few replies have arrived in time.",
 		Example: "  trunkline request prices.get 'green tea'\n  trunkline request '$SRV.PING' '' --replies 0 --timeout 1s",
-		Args:    shell.ArgCount(1, 2), DisableFlagsInUseLine: true,
+		Args:    shell.ArgCount(1, 2), PersistentPreRun: shell.UnquoteFirst, DisableFlagsInUseLine: true,
 	}
 	cmd.Flags().StringArrayVarP(&f.headers, "header", "H", nil, "a header, `name:value`; repeatable")
 	cmd.Flags().StringVar(&f.file, "file", "", "read `FILE` instead of standard input")

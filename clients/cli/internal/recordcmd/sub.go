@@ -65,6 +65,7 @@ func (cs *commands) subCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		group = errcode.Unquote(group)
 		p.left = f.count
 		p.bounded = f.count > 0
 		all, err = checkAddresses(args, func(addr *address.Address) error { return cs.shell.CheckPattern(addr, live) })

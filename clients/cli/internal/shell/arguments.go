@@ -42,6 +42,16 @@ func Parent(name, short string) *cobra.Command {
 	}
 }
 
+// UnquoteAll lets the arguments of a command be names as errcode.Quote writes them.
+func UnquoteAll(_ *cobra.Command, args []string) {
+	for i, arg := range args {
+		args[i] = errcode.Unquote(arg)
+	}
+}
+
+// UnquoteFirst is UnquoteAll for a command whose other argument is the body of a message.
+func UnquoteFirst(cmd *cobra.Command, args []string) { UnquoteAll(cmd, args[:1]) }
+
 // CheckAddress refuses invalid addresses before anything is connected or read.
 func CheckAddress(text string, forUse func(*address.Address) error) (address.Address, error) {
 	addr, err := address.Parse([]byte(text))
