@@ -28,6 +28,27 @@ func (s *side) awaitNoTransaction() {
 	})
 }
 
+// starts returns the first offset of each partition of the pipeline's topic.
+func (s *side) starts(topic string) (offsets []int64) {
+	for id := range int32(pipelinePartitions) {
+		offsets = append(offsets, s.offsetAt(topic, id, logStart))
+	}
+	return offsets
+}
+
+// awaitStarts waits until the log starts are back at their earlier offsets. Kafka stores them only once a minute, so a kill
+// revives deleted records. A promotion then waits, because the copy lacks them.
+func (s *side) awaitStarts(topic string, earlier []int64) {
+	testcluster.Await(s.t, "Kafka Streams has deleted the records again", func() error {
+		for id, start := range s.starts(topic) {
+			if start < earlier[id] {
+				return fmt.Errorf("partition %d starts at %d instead of %d", id, start, earlier[id])
+			}
+		}
+		return nil
+	})
+}
+
 // The steps are those of docs/guides/from-kafka.md.
 func TestMirrorMovesStreamsWithExactCountsAcrossKills(t *testing.T) {
 	source := startSource(t, "transaction.abort.timed.out.transaction.cleanup.interval.ms=500")
@@ -70,10 +91,13 @@ func TestMirrorMovesStreamsWithExactCountsAcrossKills(t *testing.T) {
 	runner.Start()
 	kill()
 	source.awaitNoTransaction()
+	const repartition = "copier-KSTREAM-AGGREGATE-STATE-STORE-0000000002-repartition"
+	starts := source.starts(repartition)
 	source.Kill()
 	source.Start(t, source.client.Ping)
 	kill = startCounter(before)
 	awaitProgress(runner)
+	source.awaitStarts(repartition, starts)
 
 	before.stopInput()
 	scenario.Must(t, before.client.Flush(patient(t)))

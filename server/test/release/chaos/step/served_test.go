@@ -84,8 +84,7 @@ func (v *served) round() {
 	case "append", "note", "roll", "spare", "seal", "checkpoint", "journal":
 		v.fuse.light(v.kill)
 	case "readopt":
-		v.fuse.light(v.kill)
-		v.killPlugin()
+		v.replacePlugin()
 	case "open", "create", "delete", "move":
 		check = v.makeAndDelete()
 	case "adopt":
@@ -164,10 +163,16 @@ func (v *served) takesRecords() {
 	}
 }
 
-func (v *served) killPlugin() {
+// replacePlugin kills the storage plugin, and lights the fuse for its successor. The plugin is stopped first, because one
+// that is still starting could reach the step, and be killed while it rewrites the fuse.
+func (v *served) replacePlugin() {
 	v.t.Helper()
 	pid := 0
 	harness.Eventually(v.t, "the storage plugin runs", func() bool { pid = v.s.Plugin("storage", "filelog"); return pid != 0 })
+	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+		v.t.Fatal(err)
+	}
+	v.fuse.light(v.kill)
 	_ = syscall.Kill(pid, syscall.SIGKILL) // it may have been killed by the fuse
 	v.deaths++
 }
