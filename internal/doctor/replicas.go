@@ -3,7 +3,6 @@ package doctor
 import (
 	"fmt"
 	"slices"
-	"strconv"
 
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
@@ -74,8 +73,7 @@ func examineReplicas(c *answer.Cluster) (all []Fault) {
 			effect = "consumer groups wait"
 		}
 		if !lacksMajority(c) {
-			fix += "; or accept fewer replicas with trunkline topic alter " + errcode.Quote(p.Topic) + " --set min.insync=" + strconv.Itoa(max(len(p.Running),
-				1))
+			fix += fmt.Sprintf("; or accept fewer replicas with trunkline topic alter %s --set min.insync=%d", errcode.Quote(p.Topic), max(len(p.Running), 1))
 		}
 		all = append(all, Fault{true, fmt.Sprintf("%s/%d has %d of the %d in-sync replicas that it needs, so %s%s",
 			p.Topic, p.Partition, len(p.Running), p.MinInSync, effect, others(refusing)), fix})

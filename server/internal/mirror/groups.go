@@ -59,6 +59,6 @@ func (t *Topic) noteKept(g backup.Group) {
 		addresses = []string{"with the offsets that the source shows"}
 	}
 	t.Warnings = append(t.Warnings, fmt.Sprintf("group %s keeps its local offsets, because it has been used for this topic here; "+
-		"to continue at the source's offsets, stop its members and run trunkline group seek %s %s", g.Name, errcode.Quote(g.Name), strings.Join(addresses,
-		" ")))
+		"to continue at the source's offsets, stop its members and run trunkline group seek %s %s",
+		g.Name, errcode.Quote(g.Name), strings.Join(addresses, " ")))
 }

@@ -60,7 +60,7 @@ func (cs *commands) pubCommand() *cobra.Command {
 			"duplicate.window, and the same address is printed. This also applies to the lines of --records, except for records that\n" +
 			"were saved from the destination, and for a saved record whose id an earlier line has. These are always stored.\n\n" +
 			"In a compacted topic with several partitions, a tombstone goes to each partition that has a value of its key. To find\n" +
-			"them, the command first reads the topic, unless ADDRESS names a partition or the user may not read it.\n\n" +
+			"them, the command first reads the topic, unless ADDRESS names a partition.\n\n" +
 			"With --after or --at, the message is scheduled, and the server stores it when it is due. ADDRESS must be a subject of\n" +
 			"a stream that allows schedules; see trunkline schedule --help. The output names the schedule, so that you can cancel\n" +
 			"it.\n\n" +
