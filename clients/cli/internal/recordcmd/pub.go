@@ -40,32 +40,34 @@ type pubFlags struct {
 	common         trunkline.Message // key, headers and null flag of every record
 }
 
+const pubHelp = "Publish BODY, a file, or standard input as one record, and print its address. Empty input makes an empty record.\n\n" +
+	"With --lines each line is a record. Lines end at LF; a CR is data unless --crlf is given. With --records each line is\n" +
+	"a record in the JSON that sub and get print with --json; its topic, partition and offset are ignored. Both modes\n" +
+	"accept UTF-8, and UTF-16 with a byte-order mark. After a connection failure, they reconnect and retry unacknowledged\n" +
+	"records for up to two minutes. The number of possible duplicates is printed to standard error. Without these flags,\n" +
+	"the command does not retry.\n\n" +
+	"With --atomic the lines are one transaction: all are stored, or none. They must fit into the server's limits.pending,\n" +
+	"8 MiB by default. Exit code 6 means that the outcome is unknown, and the error says how to find it out.\n\n" +
+	"With --count, BODY, key and headers are templates: {{.Count}} is the record's number from 1, {{.Time}} the time,\n" +
+	"{{.Unix}} the time in seconds, {{random 8}} a random text of 8 letters and digits.\n\n" +
+	encodeHelp +
+	"You can safely retry a record that has a Nats-Msg-Id header: the topic stores it once within its\n" +
+	"duplicate.window, and the same address is printed. This also applies to the lines of --records, except for records that\n" +
+	"were saved from the destination, and for a saved record whose id an earlier line has. These are always stored.\n\n" +
+	"In a compacted topic with several partitions, a tombstone goes to each partition that has a value of its key. To find\n" +
+	"them, the command first reads the topic, unless ADDRESS names a partition.\n\n" +
+	"With --after or --at, the message is scheduled, and the server stores it when it is due. ADDRESS must be a subject of\n" +
+	"a stream that allows schedules; see trunkline schedule --help. The output names the schedule, so that you can cancel\n" +
+	"it.\n\n" +
+	"The acknowledgement ends with the record's durability, such as disk. With --acks 0 the server acknowledges a record\n" +
+	"when it has received it, and does not report a failure to store it."
+
 func (cs *commands) pubCommand() *cobra.Command {
 	var f pubFlags
 	cmd := &cobra.Command{
 		Use:   "pub ADDRESS [BODY] [--key K] [-H name:value]… [--acks 0|1|all] [--count N] | pub ADDRESS --lines [--file FILE]",
 		Short: "Publish a record, or each line of a file", SuggestFor: []string{"publish", "send", "produce"},
-		Long: "Publish BODY, a file, or standard input as one record, and print its address. Empty input makes an empty record.\n\n" +
-			"With --lines each line is a record. Lines end at LF; a CR is data unless --crlf is given. With --records each line is\n" +
-			"a record in the JSON that sub and get print with --json; its topic, partition and offset are ignored. Both modes\n" +
-			"accept UTF-8, and UTF-16 with a byte-order mark. After a connection failure, they reconnect and retry unacknowledged\n" +
-			"records for up to two minutes. The number of possible duplicates is printed to standard error. Without these flags,\n" +
-			"the command does not retry.\n\n" +
-			"With --atomic the lines are one transaction: all are stored, or none. They must fit into the server's limits.pending,\n" +
-			"8 MiB by default. Exit code 6 means that the outcome is unknown, and the error says how to find it out.\n\n" +
-			"With --count, BODY, key and headers are templates: {{.Count}} is the record's number from 1, {{.Time}} the time,\n" +
-			"{{.Unix}} the time in seconds, {{random 8}} a random text of 8 letters and digits.\n\n" +
-			encodeHelp +
-			"You can safely retry a record that has a Nats-Msg-Id header: the topic stores it once within its\n" +
-			"duplicate.window, and the same address is printed. This also applies to the lines of --records, except for records that\n" +
-			"were saved from the destination, and for a saved record whose id an earlier line has. These are always stored.\n\n" +
-			"In a compacted topic with several partitions, a tombstone goes to each partition that has a value of its key. To find\n" +
-			"them, the command first reads the topic, unless ADDRESS names a partition.\n\n" +
-			"With --after or --at, the message is scheduled, and the server stores it when it is due. ADDRESS must be a subject of\n" +
-			"a stream that allows schedules; see trunkline schedule --help. The output names the schedule, so that you can cancel\n" +
-			"it.\n\n" +
-			"The acknowledgement ends with the record's durability, such as disk. With --acks 0 the server acknowledges a record\n" +
-			"when it has received it, and does not report a failure to store it.",
+		Long: pubHelp,
 		Example: "  trunkline pub orders 'two coffees' --key anna -H colour:green\n" +
 			"  trunkline pub orders 'one tea' -H Nats-Msg-Id:order-17\n" +
 			"  trunkline pub jobs.mail 'remind anna' --after 10m\n" +
