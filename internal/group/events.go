@@ -149,7 +149,7 @@ func (g *Group) move(to Position) {
 	at := g.positions[to.Partition]
 	at.next = to.Next
 	at.note = Note{}
-	g.positions[to.Partition] = at
+	g.setPosition(to.Partition, at)
 }
 
 // PositionError says which position of an event was refused.
@@ -177,7 +177,7 @@ func (e Seek) apply(g *Group, _ time.Time) error {
 	}
 	var moved []Partition
 	for _, p := range e.Positions {
-		g.positions[p.Partition] = position{next: p.Next, topicID: e.TopicIDs[p.Topic], order: g.order}
+		g.setPosition(p.Partition, position{next: p.Next, topicID: e.TopicIDs[p.Topic], order: g.order})
 		moved = append(moved, p.Partition)
 	}
 	g.effects = append(g.effects, Save{Positions: e.Positions, Members: true})
@@ -233,7 +233,7 @@ func (e Trim) apply(g *Group, _ time.Time) error {
 	at.skipped += int64(e.Next-at.next) - e.Hidden
 	at.next = e.Next
 	at.note = Note{}
-	g.positions[e.Partition] = at
+	g.setPosition(e.Partition, at)
 	g.effects = append(g.effects, Save{Positions: []Position{e.Position}})
 	return nil
 }
@@ -254,7 +254,11 @@ type Forget struct{ Topic, TopicID string }
 
 func (e Forget) apply(g *Group, _ time.Time) error {
 	before := len(g.positions)
-	maps.DeleteFunc(g.positions, func(p Partition, at position) bool { return p.Topic == e.Topic && at.topicID == e.TopicID })
+	for p, at := range g.positions {
+		if p.Topic == e.Topic && at.topicID == e.TopicID {
+			g.removePosition(p)
+		}
+	}
 	if len(g.positions) < before {
 		g.generation = max(g.generation, 1) // HasBegun stays true
 		g.effects = append(g.effects, Save{Members: true})
@@ -304,7 +308,7 @@ func (e ChangeTopics) apply(g *Group, _ time.Time) error {
 		for id, start := range t.Start {
 			p := Partition{t.Name, partition.ID(id)}
 			if at, ok := g.positions[p]; start != Undecided && (!ok || at.topicID != t.ID) {
-				g.positions[p] = position{next: start, topicID: t.ID}
+				g.setPosition(p, position{next: start, topicID: t.ID})
 				fresh = append(fresh, Position{p, start})
 			}
 			if g.partitions[p] == nil {

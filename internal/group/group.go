@@ -173,6 +173,7 @@ type Group struct {
 	stale      bool                   // the assignment must be computed again
 	pending    map[pendingKey]int     // number of transactions that may move each position
 	order      Order
+	noteBytes  int // the sum of Note.ExtraBytes over positions
 	effects    []Effect
 }
 
@@ -271,23 +272,23 @@ func SortPositions(all []StoredPosition) {
 // Put sets a position that no member or a Kafka member owns, in any direction. A negative one removes it.
 func (g *Group) Put(p StoredPosition) {
 	if p.Next < 0 {
-		delete(g.positions, p.Partition)
+		g.removePosition(p.Partition)
 		return
 	}
 	at := position{next: p.Next, topicID: p.TopicID, note: p.Note, order: p.Order}
 	if old := g.positions[p.Partition]; old.topicID == p.TopicID && old.next <= p.Next {
 		at.skipped = old.skipped + p.Skipped
 	}
-	g.positions[p.Partition] = at
+	g.setPosition(p.Partition, at)
 }
 
 // Revert sets a position to an earlier result of Stored.
 func (g *Group) Revert(p StoredPosition) {
 	if p.TopicID == "" {
-		delete(g.positions, p.Partition)
+		g.removePosition(p.Partition)
 		return
 	}
-	g.positions[p.Partition] = position{next: p.Next, topicID: p.TopicID, skipped: p.Skipped, note: p.Note, order: p.Order}
+	g.setPosition(p.Partition, position{next: p.Next, topicID: p.TopicID, skipped: p.Skipped, note: p.Note, order: p.Order})
 }
 
 // HasPositions reports whether the group has any position.
@@ -328,7 +329,7 @@ func (g *Group) StoredMembers() []StoredMember {
 func (g *Group) Restore(now time.Time, generation Generation, positions []StoredPosition, members []StoredMember) {
 	g.generation = generation
 	for _, p := range positions {
-		g.positions[p.Partition] = position{next: p.Next, topicID: p.TopicID, skipped: p.Skipped, note: p.Note, order: p.Order}
+		g.setPosition(p.Partition, position{next: p.Next, topicID: p.TopicID, skipped: p.Skipped, note: p.Note, order: p.Order})
 		g.order = max(g.order, p.Order)
 		if g.topics[p.Topic].ID == "" {
 			g.topics[p.Topic] = Topic{Name: p.Topic, ID: p.TopicID}
@@ -384,5 +385,5 @@ func (g *Group) Advance(p Partition, next record.Offset, skipped int64) {
 	at.next = next
 	at.skipped = skipped
 	at.note = Note{}
-	g.positions[p] = at
+	g.setPosition(p, at)
 }

@@ -129,7 +129,7 @@ func (c *Coordinator) alterGroup(ctx context.Context, g *Group, next catalog.Gro
 	if consumer != nil {
 		changed.Consumer = consumer
 	}
-	if fault := c.groups.checkRoom(name, c.groups.bytesOf(&changed)-c.groups.bytesOf(&meta)); fault != nil {
+	if fault := c.groups.checkRoom(name, fixedBytes(&changed)-fixedBytes(&meta)); fault != nil {
 		return fault
 	}
 	resume, fault := g.progress.prepareFilter(ctx, set.Records.Patterns())

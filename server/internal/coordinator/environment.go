@@ -40,6 +40,7 @@ type environment struct {
 	changes   atomic.Uint64           // see Coordinator.Changes
 	streams   atomic.Pointer[Streams] // nil: SetStreams was not called
 
+	groupBytes  atomic.Int64 // estimated memory of all groups, see room.go
 	suspensions atomic.Int32 // calls of Coordinator.Suspend that were not resumed
 	gatherers   atomic.Int32 // Acks that have acknowledgements to flush
 

@@ -50,6 +50,7 @@ type groupCore struct {
 	idleFrom  time.Time // when the last member left
 	inherited bool      // the group was created in an earlier term
 	deleted   bool
+	room      groupRoom
 
 	isCopiable bool        // immutable
 	isStamped  atomic.Bool // the group has not changed since it got its stamp
@@ -104,6 +105,7 @@ func (g *Group) chooseProgress() {
 func (g *Group) ensureSenderLocked() *sender {
 	if !g.hasSenderLocked() {
 		g.sender = newSender(&g.groupCore, &g.positions, &g.topics, &g.native)
+		g.room.delivers = true
 		g.delivered = g.sender
 		g.delivery = g.sender
 	}
@@ -135,6 +137,7 @@ func (g *Group) begin() {
 // stepLocked applies an event and carries out its effects. An event that fails has none.
 func (g *groupCore) stepLocked(now time.Time, e group.Event) {
 	effects, _ := g.state.Step(now, e)
+	g.recountLocked()
 	g.effects.runLocked(effects)
 }
 

@@ -18,8 +18,6 @@ type groupIndex struct {
 	used        topicIndex              // of unbound
 	withLetters groupSet                // those with a topic for dead letters
 	stored      int                     // how many are not volatile
-	sizes       map[*Group]int64        // bytesOf each group, as it was added
-	bytes       int64                   // the sum of sizes
 }
 
 type groupSet = map[*Group]bool
@@ -49,8 +47,11 @@ func (x *groupIndex) add(g *Group) {
 	if !g.meta.Volatile {
 		x.stored++
 	}
-	put(&x.sizes, g, g.registry.bytesOf(&g.meta))
-	x.bytes += x.sizes[g]
+	g.room.fixed = fixedBytes(&g.meta)
+	if g.state.Size().Positions == 0 && g.room.awaited == 0 {
+		g.room.reserved = g.env.reservedBytes(g.meta.Name)
+	}
+	g.recountLocked()
 	if g.set.Records.DeadLetter != "" {
 		put(&x.withLetters, g, true)
 	}
@@ -66,15 +67,14 @@ func (x *groupIndex) add(g *Group) {
 	x.streams[topic].add(g)
 }
 
-// remove removes a group that was added.
+// remove removes a group that was added. It locks the group.
 func (x *groupIndex) remove(g *Group) {
 	i, _ := slices.BinarySearchFunc(x.sorted, g, compareNames)
 	x.sorted = slices.Delete(x.sorted, i, i+1)
 	if !g.meta.Volatile {
 		x.stored--
 	}
-	x.bytes -= x.sizes[g]
-	delete(x.sizes, g)
+	g.uncount()
 	delete(x.withLetters, g)
 	delete(x.unbound, g)
 	x.used.set(g, nil)

@@ -18,6 +18,14 @@ type KafkaCommit struct {
 	Positions  []group.StoredPosition // a negative offset removes the position
 }
 
+// PartialCommitError is the cause of the error of a commit that has stored all positions except those for which there is no memory.
+type PartialCommitError struct{ Refused map[group.Partition]bool }
+
+func (*PartialCommitError) Error() string { return ErrNoRoom.Error() }
+
+// Unwrap returns ErrNoRoom.
+func (*PartialCommitError) Unwrap() error { return ErrNoRoom }
+
 // CommitKafka sets positions, and creates the group if necessary. They are stored on return.
 func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommit) (code classicgroup.Code, _ *errcode.Error) {
 	g, err := c.openKafka(ctx, name, r.Generation < 0)
@@ -25,6 +33,7 @@ func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommi
 		return code, err
 	}
 	stored := make(chan *errcode.Error, 1)
+	var refused []group.StoredPosition
 	err = g.withClassic(func(k *classicMembers, now time.Time) {
 		for _, p := range r.Positions {
 			g.correctBeforeCommitLocked(p.Partition)
@@ -34,12 +43,22 @@ func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommi
 			return
 		}
 		g.noteKafkaCommitLocked(k, now, r.ID)
+		r.Positions, refused = g.admitPositionsLocked(r.Positions)
 		g.putLocked(r.ID, r.Positions, stored)
+		g.recountLocked()
 	})
 	if err != nil || code != classicgroup.OK {
 		return code, err
 	}
-	return code, awaitStored(ctx, stored)
+	if err := awaitStored(ctx, stored); err != nil || len(refused) == 0 {
+		return code, err
+	}
+	partial := new(PartialCommitError)
+	for _, p := range refused {
+		put(&partial.Refused, p.Partition, true)
+	}
+	fault := g.errPositionsRefused()
+	return code, errcode.Wrap(fault.Code, partial, fault.What, fault.Hint)
 }
 
 // mayCommitLocked checks the sender of an OffsetCommit.

@@ -169,6 +169,9 @@ func (p *sharedPartition) lagLocked(lag *answer.PartitionLag) {
 // addedLocked returns the starts in the partitions that were added to the topics of a group without members. They become
 // positions when a member joins. Kafka's consumer groups have none, because their clients choose partitions and starts.
 func (g *Group) addedLocked() (added []group.StoredPosition) {
+	if g.room.awaited > 0 {
+		return g.awaitedLocked()
+	}
 	if g.kinds.statusLocked().active > 0 {
 		return nil
 	}

@@ -86,6 +86,7 @@ func (g *Group) putPendingLocked(p entry.Pending) *pendingTransaction {
 	t.Pending = p
 	put(&g.pending.transactions, p.TransactionKey, t)
 	g.pending.weight += weightOf(&p)
+	g.room.staged = g.pending.weight
 	for _, c := range p.Changes {
 		g.state.AddPending(c.At(), c.TopicID, c.Order)
 	}
@@ -96,6 +97,8 @@ func (g *Group) putPendingLocked(p entry.Pending) *pendingTransaction {
 func (g *Group) removePendingLocked(t *pendingTransaction) {
 	delete(g.pending.transactions, t.TransactionKey)
 	g.pending.weight -= weightOf(&t.Pending)
+	g.room.staged = g.pending.weight
+	g.recountLocked()
 	for _, c := range t.Changes {
 		g.state.RemovePending(c.At(), c.TopicID)
 	}

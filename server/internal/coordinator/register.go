@@ -28,7 +28,8 @@ func (r *registry) ensureAt(ctx context.Context, meta catalog.Group, start group
 	if g, err := r.find(ctx, meta.Name); err == nil || err.Code != errcode.UnknownGroup {
 		return g, false, err
 	}
-	if fault := r.checkRoom(meta.Name, r.bytesOf(&meta)); fault != nil {
+	bytes := fixedBytes(&meta) + max(r.env.reservedBytes(meta.Name), positionBytes*int64(len(start.Positions)))
+	if fault := r.checkRoom(meta.Name, bytes); fault != nil {
 		return nil, false, fault
 	}
 	return r.create(ctx, meta, start)

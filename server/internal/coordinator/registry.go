@@ -156,6 +156,7 @@ func (r *registry) replace(all []catalog.Group, saved map[string]*entry.State, c
 	defer r.mu.Unlock()
 	for name, g := range r.byName { // of an earlier attempt
 		g.stopTimer()
+		g.uncount()
 		delete(r.byName, name)
 		r.joined.remove(g)
 	}

@@ -4,60 +4,242 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
 // The groups of a coordinator partition may together have the size of the memory budget. They are not among its shares,
-// because closing a connection does not free them. Only new groups of clients and larger settings are refused, so stored
-// groups always load, and backups and standbys always copy them.
+// because closing a connection does not free them. Only growth is refused: new groups of clients, larger settings, more
+// partitions and longer metadata of offsets. So stored groups always load, and backups and standbys always copy them.
 
 // Estimates of the memory in bytes.
 const (
 	groupBytes     = 8 << 10 // without the settings
-	partitionBytes = 3 << 9  // for each partition whose records a queue or consumer shares
+	partitionBytes = 3 << 9  // for each partition of a group that delivers records
+	positionBytes  = 1 << 9  // for each partition of another group, and each position that a transaction has staged
 )
 
-// ErrNoRoom is the cause of the refusal of a group for which there is no memory.
+// roomRetry is the pause before a group checks again whether its new partitions fit.
+const roomRetry = 5 * time.Second
+
+// ErrNoRoom is the cause of a refusal because there is no memory for a group or for its growth.
 var ErrNoRoom = errors.New("there is no room for more groups")
 
-// bytesOf estimates the memory of a group with the topics that exist now. It holds its settings both as text and parsed.
-func (r *registry) bytesOf(meta *catalog.Group) int64 {
+// groupRoom is a group's part of environment.groupBytes. The group's lock guards it.
+type groupRoom struct {
+	fixed    int64 // fixedBytes; 0 while the registry does not have the group, so that it is not counted
+	reserved int64 // reservedBytes, until the group has taken up these partitions
+	staged   int   // the weight of the open transactions
+	delivers bool  // the group has a sender
+	counted  int64 // bytes that environment.groupBytes includes
+
+	awaited int64          // bytes for the smallest topic whose new partitions did not fit; 0: all did
+	refusal *errcode.Error // why they did not fit, until the members have got this error
+}
+
+// fixedBytes estimates the memory of a group without partitions. It holds its settings both as text and parsed.
+func fixedBytes(meta *catalog.Group) int64 {
 	bytes := int64(groupBytes + 2*(len(meta.Name)+len(meta.Consumer)))
 	for _, value := range meta.Settings {
 		bytes += 2 * int64(len(value))
 	}
-	switch pattern, _, isScoped := strings.Cut(meta.Name, ":"); {
+	return bytes
+}
+
+// reservedBytes estimates the memory for the partitions that the name of a queue or consumer selects now.
+func (env *environment) reservedBytes(name string) (bytes int64) {
+	switch pattern, _, isScoped := strings.Cut(name, ":"); {
 	case !isScoped:
 	case address.HasWildcard(pattern):
-		for _, t := range r.env.topics.Matching(pattern) {
+		for _, t := range env.topics.Matching(pattern) {
 			bytes += partitionBytes * int64(t.Meta.Partitions)
 		}
 	default:
-		if t := r.env.topics.lookup(pattern); t != nil {
+		if t := env.topics.lookup(pattern); t != nil {
 			bytes += partitionBytes * int64(t.Meta.Partitions)
 		}
 	}
 	return bytes
 }
 
-// checkRoom refuses more bytes for a group. Groups that exist, and the locks of bridges and mirrors, may exceed the limit
-// by an eighth, so that running work continues.
+// limitWithReserve returns the limit for existing groups, which may exceed the budget by an eighth so that running work
+// continues.
+func (env *environment) limitWithReserve() int64 {
+	limit := env.budget.Max()
+	return max(limit, limit+limit/8) // the sum overflows without a budget
+}
+
+func (env *environment) errNoRoom(what string) *errcode.Error {
+	return errcode.Wrap(errcode.LimitExceeded, ErrNoRoom,
+		fmt.Sprintf("%s, because groups and consumers have used their %s of the server's memory", what, address.FormatBytes(env.budget.Max())),
+		"delete some, or raise limits.pending_total")
+}
+
+// checkRoom refuses more bytes for a new group or its settings. The locks of bridges and mirrors count as existing groups.
 func (r *registry) checkRoom(name string, bytes int64) *errcode.Error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
 	limit := r.env.budget.Max()
-	needed := r.index.bytes + bytes
-	if r.byName[name] != nil || group.IsLock(name) {
-		needed -= limit / 8
+	if r.get(name) != nil || group.IsLock(name) {
+		limit = r.env.limitWithReserve()
 	}
-	if bytes <= 0 || needed <= limit {
+	if bytes <= 0 || r.env.groupBytes.Load()+bytes <= limit {
 		return nil
 	}
-	return errcode.Wrap(errcode.LimitExceeded, ErrNoRoom,
-		fmt.Sprintf("%d groups and consumers have used their %s of the server's memory", len(r.byName), address.FormatBytes(limit)),
-		"delete some, or raise limits.pending_total")
+	return r.env.errNoRoom("group " + errcode.Clip(name) + " does not fit")
+}
+
+// stateBytes estimates the memory for the partitions of a group. A partition usually has both a position and an owner.
+func (room *groupRoom) stateBytes(size group.Size) int64 {
+	each := positionBytes
+	if room.delivers {
+		each = partitionBytes
+	}
+	return int64(each*max(size.Positions, size.Partitions) + size.NoteBytes)
+}
+
+// bytes estimates the memory of a group whose state has a size.
+func (room *groupRoom) bytes(size group.Size) int64 {
+	if room.fixed == 0 {
+		return 0
+	}
+	return room.fixed + max(room.reserved, room.stateBytes(size)) + int64(room.staged)*positionBytes
+}
+
+// recountLocked updates the group's part of the sum. It takes constant time.
+func (g *groupCore) recountLocked() {
+	size := g.state.Size()
+	if g.room.stateBytes(size) >= g.room.reserved {
+		g.room.reserved = 0
+	}
+	if bytes := g.room.bytes(size); bytes != g.room.counted {
+		g.env.groupBytes.Add(bytes - g.room.counted)
+		g.room.counted = bytes
+	}
+}
+
+// uncount takes a group out of the sum when the registry removes it.
+func (g *groupCore) uncount() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.room.fixed = 0
+	g.recountLocked()
+}
+
+// growLocked counts the memory for a state of a new size until the next recountLocked. If that does not fit, it counts
+// nothing and returns the bytes of the growth.
+func (g *groupCore) growLocked(to group.Size) (refused int64) {
+	growth := g.room.bytes(to) - g.room.counted
+	if growth <= 0 {
+		return 0
+	}
+	if g.env.groupBytes.Add(growth) > g.env.limitWithReserve() {
+		g.env.groupBytes.Add(-growth)
+		return growth
+	}
+	g.room.counted += growth
+	return 0
+}
+
+// admitPositionsLocked divides the positions that a client sets into those that fit and the others.
+func (g *groupCore) admitPositionsLocked(all []group.StoredPosition) (admitted, refused []group.StoredPosition) {
+	g.recountLocked()
+	size := g.state.Size()
+	for _, p := range all {
+		grown := size
+		if p.Next >= 0 {
+			grown.NoteBytes += max(p.ExtraBytes()-g.state.Stored(p.Partition).ExtraBytes(), 0)
+			if _, exists := g.state.Next(p.Partition); !exists {
+				grown.Positions++
+			}
+		}
+		if g.growLocked(grown) > 0 {
+			refused = append(refused, p)
+			continue
+		}
+		size = grown
+		admitted = append(admitted, p)
+	}
+	return admitted, refused
+}
+
+// checkPositionsFitLocked returns an error unless all positions fit.
+func (g *groupCore) checkPositionsFitLocked(all []group.StoredPosition) *errcode.Error {
+	defer g.recountLocked()
+	if _, refused := g.admitPositionsLocked(all); len(refused) > 0 {
+		return g.errPositionsRefused()
+	}
+	return nil
+}
+
+func (g *groupCore) errPositionsRefused() *errcode.Error {
+	return g.env.errNoRoom("the new offsets of group " + g.meta.Name + " do not fit")
+}
+
+// admitTopicLocked returns how many partitions of a topic the group reads. If the new ones do not fit, these are only the
+// partitions that the group has already. Otherwise it adds the new ones to size.
+func (ts *topicSet) admitTopicLocked(t *broker.Topic, size *group.Size) (partitions int) {
+	g := ts.group
+	grown := *size
+	for id := range partition.ID(t.Meta.Partitions) {
+		if at := (group.Partition{Topic: t.Meta.Name, ID: id}); g.state.Holds(at) || ts.undecided[at] {
+			partitions = int(id) + 1
+		}
+	}
+	added := int(t.Meta.Partitions) - partitions
+	if added == 0 {
+		return partitions
+	}
+	grown.Positions += added
+	grown.Partitions += added
+	refused := g.growLocked(grown)
+	if refused == 0 {
+		*size = grown
+		return int(t.Meta.Partitions)
+	}
+	if g.room.awaited == 0 || refused < g.room.awaited {
+		g.room.awaited = refused
+	}
+	g.room.refusal = g.env.errNoRoom(fmt.Sprintf("group %s waits to read %d partitions of topic %s", g.meta.Name, added, t.Meta.Name))
+	g.scheduleLocked(0)
+	return partitions
+}
+
+// awaitRoomLocked reports that partitions did not fit, and has the group look at its topics again when some do.
+func (g *Group) awaitRoomLocked() {
+	if g.room.awaited == 0 {
+		return
+	}
+	if fault := g.room.refusal; fault != nil {
+		g.room.refusal = nil
+		g.env.log.Warn("consumer group waits for memory", "group", g.meta.Name, "err", fault)
+		for _, m := range g.native.members {
+			if m != nil {
+				m.Report(g.meta.Name, fault)
+			}
+		}
+	}
+	if g.env.groupBytes.Load()+g.room.awaited <= g.env.limitWithReserve() {
+		g.topics.stale = true
+	}
+	g.scheduleLocked(roomRetry)
+}
+
+// awaitedLocked returns the first offset of each partition that did not fit, so that the group's lag includes them.
+func (g *Group) awaitedLocked() (all []group.StoredPosition) {
+	for _, t := range g.env.topics.All() {
+		if !g.topics.readsLocked(t.Meta.Name) {
+			continue
+		}
+		for id := range partition.ID(t.Meta.Partitions) {
+			if at := (group.Partition{Topic: t.Meta.Name, ID: id}); !g.state.Holds(at) && !g.topics.undecided[at] {
+				all = append(all, group.StoredPosition{Position: group.Position{Partition: at}, TopicID: t.Meta.ID})
+			}
+		}
+	}
+	return all
 }

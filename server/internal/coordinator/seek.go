@@ -79,6 +79,9 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, kin
 	if g.kinds.statusLocked().total > 0 && !r.Force {
 		fault = g.errActive()
 	} else {
+		fault = g.checkPositionsFitLocked(wanted)
+	}
+	if fault == nil {
 		fault = g.unlockToStoreAheadLocked(plans)
 	}
 	if fault != nil {

@@ -33,6 +33,10 @@ func (c *Coordinator) StageKafka(ctx context.Context, name string, in InTransact
 			return
 		}
 		g.noteKafkaCommitLocked(k, now, r.ID)
+		refusal = g.checkPositionsFitLocked(r.Positions)
+		if refusal != nil {
+			return
+		}
 		changes := make([]entry.Change, len(r.Positions))
 		for i, p := range r.Positions {
 			changes[i] = g.newChangeLocked(entry.Set, p.Position, p.TopicID)

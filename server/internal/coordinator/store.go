@@ -14,8 +14,10 @@ import (
 const positionsPerEntry = 2000
 
 // store stores an entry after the earlier ones. done is called once, possibly before store returns, and must not block.
+// The group must be locked.
 func (g *groupCore) store(e entry.Entry, done func(*errcode.Error)) {
 	g.noteChange()
+	g.recountLocked()
 	g.effects.markUnindexedLocked()
 	if g.meta.Volatile {
 		done(nil)

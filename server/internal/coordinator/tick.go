@@ -53,6 +53,7 @@ func (g *Group) tick() {
 	for _, kind := range g.kinds {
 		kind.tickLocked(now)
 	}
+	g.awaitRoomLocked()
 	switch {
 	case !g.topics.hasChangesLocked():
 	case g.isFrozenLocked(), g.isIdleQueueCopyLocked(): // new partitions would get positions

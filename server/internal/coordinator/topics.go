@@ -138,6 +138,7 @@ func (ts *topicSet) updateAllLocked(now time.Time) []*broker.Topic {
 	ts.stale = false
 	ts.listed = true
 	ts.news = nil
+	ts.group.room.awaited = 0
 	var found []*broker.Topic
 	named := map[string]bool{}
 	wildcard := false
@@ -176,14 +177,20 @@ func (ts *topicSet) updateChangedLocked(now time.Time) (found []*broker.Topic, n
 }
 
 // startsLocked describes topics to the state. It leaves out those whose logs are still being opened, unless
-// Kafka members would then lose their partitions.
+// Kafka members would then lose their partitions. It also leaves out the new partitions for which there is no memory.
 func (ts *topicSet) startsLocked(found []*broker.Topic) []group.Topic {
 	var all []group.Topic
+	ts.group.recountLocked()
+	size := ts.group.state.Size()
 	for _, t := range found {
-		start, ok := ts.startLocked(t)
+		partitions := ts.admitTopicLocked(t, &size)
+		if partitions == 0 {
+			continue
+		}
+		start, ok := ts.startLocked(t, partitions)
 		if !ok {
 			ts.noteTopicLocked(t.Meta.Name, startRetry)
-			start = slices.Repeat([]record.Offset{group.Undecided}, int(t.Meta.Partitions))
+			start = slices.Repeat([]record.Offset{group.Undecided}, partitions)
 		}
 		if ok || ts.group.state.HasKafkaMembers() {
 			all = append(all, group.Topic{Name: t.Meta.Name, ID: t.Meta.ID, Start: start, IsOpening: !ok})
@@ -192,10 +199,10 @@ func (ts *topicSet) startsLocked(found []*broker.Topic) []group.Topic {
 	return all
 }
 
-// startLocked returns where the group begins in each partition of a topic that has no position yet. It returns false if
-// a log that is needed to answer that is still being opened.
-func (ts *topicSet) startLocked(t *broker.Topic) ([]record.Offset, bool) {
-	start := make([]record.Offset, t.Meta.Partitions)
+// startLocked returns where the group begins in each of a topic's first partitions that has no position yet. It returns
+// false if a log that is needed to answer that is still being opened.
+func (ts *topicSet) startLocked(t *broker.Topic, partitions int) ([]record.Offset, bool) {
+	start := make([]record.Offset, partitions)
 	hasKafkaReader := ts.group.state.KafkaReads(t.Meta.Name)
 	known := ts.group.progress.hasAllOldTopicsLocked()
 	for id := range start {

@@ -3,6 +3,7 @@ package service
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -27,7 +28,7 @@ type KafkaGroup = coordinator.KafkaGroup
 // ErrLoading is the cause of errors while this broker loads the groups.
 var ErrLoading = coordinator.ErrLoading
 
-// ErrNoRoom is the cause of the refusal of a new group for which there is no memory.
+// ErrNoRoom is the cause of the refusal of a new group or offset for which there is no memory.
 var ErrNoRoom = coordinator.ErrNoRoom
 
 // ErrOtherProtocol is the cause of errors while a group switches between Kafka's protocols.
@@ -170,7 +171,20 @@ func (c *Client) CommitOffsets(ctx context.Context, name string, by classicgroup
 	if len(commit.Positions) == 0 {
 		return classicgroup.OK, nil
 	}
-	return at.CommitKafka(ctx, name, commit)
+	code, err := at.CommitKafka(ctx, name, commit)
+	if err == nil {
+		return code, nil
+	}
+	partial, isPartial := errors.AsType[*coordinator.PartialCommitError](err)
+	if !isPartial {
+		return code, err
+	}
+	for i := range all {
+		if all[i].Err == nil && partial.Refused[all[i].Partition] {
+			all[i].Err = err
+		}
+	}
+	return code, nil
 }
 
 // committable returns the positions of the offsets that it does not give an Err.

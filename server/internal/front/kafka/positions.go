@@ -3,6 +3,8 @@ package kafka
 import (
 	"cmp"
 	"context"
+	"errors"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -22,6 +24,8 @@ func positionCode(err *errcode.Error) int16 {
 		return 0
 	case err.Code == errcode.TooLarge:
 		return kerr.OffsetMetadataTooLarge.Code
+	case errors.Is(err, service.ErrNoRoom):
+		return kerr.InvalidCommitOffsetSize.Code
 	case err.Code == errcode.GroupActive:
 		return kerr.GroupSubscribedToTopic.Code
 	case err.Code == errcode.StorageUnavailable || err.Code == errcode.ShuttingDown: // consumers repeat no commit after the codes of Produce
@@ -54,6 +58,9 @@ func (c *conn) offsetCommit(ctx context.Context, r *kmsg.OffsetCommitRequest) km
 		unknown = kerr.GroupIDNotFound
 	} else {
 		outcome = withoutEpochs(outcome)
+	}
+	if i := slices.IndexFunc(all, func(o service.Offset) bool { return o.Err != nil && errors.Is(o.Err, service.ErrNoRoom) }); i >= 0 {
+		c.logGroupFailure(all[i].Err)
 	}
 	shared, res := c.groupCode(outcome, err, unknown), kmsg.NewPtrOffsetCommitResponse()
 	for _, t := range r.Topics {
