@@ -21,8 +21,8 @@ func CheckBatches(b []byte, messageBytes int) (int32, *errcode.Error) {
 // BatchRules are what a topic and a protocol require of batches, beyond CheckBatches.
 type BatchRules struct {
 	BytesMax int // of one batch, as it is sent
-	// OpensAll also checks compressed records that no rule concerns, and limits each to 16 MiB or BytesMax.
-	OpensAll bool
+	// LimitsRecords limits each compressed record to 16 MiB or BytesMax. Otherwise only the whole batch is limited.
+	LimitsRecords bool
 	// AllowsTransactions is set by a caller that checks transactional batches with their coordinator.
 	AllowsTransactions bool
 	// Record returns why a record is refused; nil: none is. It may get a record twice.
@@ -94,9 +94,8 @@ func (rules BatchRules) Check(ctx context.Context, b []byte) (int32, *errcode.Er
 	return int32(n), nil
 }
 
-// CheckBatches does not decompress batches, so it limits the number of records that their headers claim. Batches may
-// decompress to 64 times their size, or to 64 MiB if that is more. The smallest possible record has 7 bytes. This limit
-// keeps offsets far from an overflow.
+// The batches of a request may together decompress to 64 times their size, or to 64 MiB if that is more. The smallest
+// possible record has 7 bytes. The resulting limit on their records keeps offsets far from an overflow.
 const (
 	unpackedMax    = 64 << 20
 	recordBytesMin = 7
@@ -122,15 +121,13 @@ func (rules BatchRules) checkBatch(ctx context.Context, b record.Batch) (err err
 		return nil
 	case b.Codec() == record.CodecNone:
 		return rules.checkRecords(b, 0, math.MaxInt)
-	case !needsRecords && !rules.OpensAll:
-		return nil // only consumers decompress the records
 	}
 	err = usualLane.run(ctx, func() error { return rules.checkRecords(b, usualRecordBytes, usualBatchBytes) })
 	if !errors.Is(err, codec.ErrTooLarge) {
 		return err
 	}
 	recordMax := int(codec.BatchLimit(len(b)))
-	if rules.OpensAll {
+	if rules.LimitsRecords {
 		recordMax = min(max(largeRecordBytes, rules.BytesMax), unpackedMax)
 	}
 	return largeLane.run(ctx, func() error { return rules.checkRecords(b, recordMax, math.MaxInt) })

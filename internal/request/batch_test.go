@@ -40,12 +40,14 @@ func TestCheckLimitsTheNumberOfHeaders(t *testing.T) {
 		packed := record.Batch(compressed.Bytes())
 		packed.SetPacked(record.CodecGzip)
 		for _, batch := range []record.Batch{plain, packed} {
-			var got errcode.Code
-			if _, err := (BatchRules{BytesMax: 1 << 20, OpensAll: true}).Check(t.Context(), batch); err != nil {
-				got = err.Code
-			}
-			if got != want {
-				t.Errorf("%d headers with codec %v: got %q", count, batch.Codec(), got)
+			for protocol, rules := range map[string]BatchRules{"text": {BytesMax: 1 << 20}, "Kafka": {BytesMax: 1 << 20, LimitsRecords: true}} {
+				var got errcode.Code
+				if _, err := rules.Check(t.Context(), batch); err != nil {
+					got = err.Code
+				}
+				if got != want {
+					t.Errorf("%s, %d headers with codec %v: got %q", protocol, count, batch.Codec(), got)
+				}
 			}
 		}
 	}

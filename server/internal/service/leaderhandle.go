@@ -117,7 +117,8 @@ func (l LeaderHandle) Produce(stop <-chan struct{}, b handle.Batches, done handl
 // Admit checks a batch, and returns it as it is to be written. It also opens a compressed one, because a consumer of
 // Kafka cannot continue after a batch that it cannot read. A transactional batch needs Client.Enlist afterwards.
 func (l LeaderHandle) Admit(ctx context.Context, b record.Batch) (handle.Batches, *errcode.Error) {
-	return l.client.admitBatches(ctx, l.topic, b, request.BatchRules{BytesMax: l.topic.Set.KafkaBatchBytes(), OpensAll: true, AllowsTransactions: true})
+	rules := request.BatchRules{BytesMax: l.topic.Set.KafkaBatchBytes(), LimitsRecords: true, AllowsTransactions: true}
+	return l.client.admitBatches(ctx, l.topic, b, rules)
 }
 
 // Producers describes the producers that the partition remembers.

@@ -2,10 +2,12 @@ package records
 
 import (
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 func TestHeadersOfALineNeedLittleMemory(t *testing.T) {
@@ -30,6 +32,26 @@ func TestHeadersOfALineNeedLittleMemory(t *testing.T) {
 		}
 		if used := after.TotalAlloc - before.TotalAlloc; used > 16<<20 {
 			t.Errorf("%s: %d bytes", name, used)
+		}
+	}
+}
+
+func TestHeadersOfTheRequestAndOfALineShareOneLimit(t *testing.T) {
+	const line = `{"value":"","headers":{"a":["1","2"]}}`
+	l := Log{PayloadMax: 1 << 20}
+	for _, c := range []struct {
+		format    LineFormat
+		count     int
+		isRefused bool
+	}{
+		{LineIsValue, record.HeadersMax, false},
+		{LineIsValue, record.HeadersMax + 1, true},
+		{LineIsRecord, record.HeadersMax - 2, false},
+		{LineIsRecord, record.HeadersMax - 1, true},
+	} {
+		m := Message{Topic: "t", Value: []byte(line), Headers: slices.Repeat([]string{"b: 1"}, c.count)}
+		if _, err := l.prepareLine(m, c.format); (err != nil) != c.isRefused || err != nil && err.Code != errcode.TooLarge {
+			t.Errorf("format %d with %d headers: %v", c.format, c.count, err)
 		}
 	}
 }

@@ -90,6 +90,9 @@ func (l *Log) PublishRecord(ctx context.Context, client *service.Client, m Messa
 // setRecord replaces the record of a prepared message, but keeps the message's headers.
 func (l *Log) setRecord(message *service.Message, r record.Record) *errcode.Error {
 	r.Headers = slices.Concat(r.Headers, message.Record.Headers)
+	if len(r.Headers) > record.HeadersMax {
+		return request.ErrTooManyHeaders
+	}
 	if sizeOf(&r)-len(r.Key)-len(r.Headers)*headerOverhead > l.PayloadMax { // before a name is copied for each of its values
 		return l.TooLarge()
 	}
