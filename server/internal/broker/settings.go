@@ -71,8 +71,8 @@ func partitionSettings(t *Topic) commitlog.Settings {
 		Imports: t.Meta.Bridging.Imports(), Transactions: t.UsesTransactions(), IsRestoring: s.Restoring, ReadOnly: s.ReadOnly,
 		SegmentBytes: logSettings(t).Bounded().SegmentBytes, DuplicateWindow: s.DuplicateWindow,
 		Limits: limits.RulesOf(s, t.Meta.Partitions), HasStoredRemovals: s.Stream.Exact == setting.Exact, TTLsFrom: t.Meta.TTLsFrom,
-		IsForced: t.Meta.Mirror.IsReadOnly() && t.Meta.Mirror.Forced,
-		Tier:     tiercatalog.SettingsOf(&t.Meta, s), Transform: t.Transform, HasRepublish: s.Stream.Config.Republish.Destination != "",
+		IsForced: t.Meta.Mirror.IsReadOnly() && t.Meta.Mirror.Forced, UsesCompaction: s.UsesCompaction,
+		Tier: tiercatalog.SettingsOf(&t.Meta, s), Transform: t.Transform, HasRepublish: s.Stream.Config.Republish.Destination != "",
 	}
 }
 

@@ -53,6 +53,6 @@ func TestPartitionSettingsPassOnRulesForWrites(t *testing.T) {
 	set.Restoring = true
 	equal(t, "settings", partitionSettings(&Topic{Set: set}), commitlog.Settings{
 		MessageBytes: 1 << 20, AppendTime: true, KeyRequired: true, RecordsSubjects: true, IsRestoring: true,
-		SegmentBytes: set.SegmentBytes, DuplicateWindow: 2 * time.Minute,
+		SegmentBytes: set.SegmentBytes, DuplicateWindow: 2 * time.Minute, UsesCompaction: true,
 	})
 }

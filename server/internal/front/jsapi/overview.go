@@ -24,6 +24,7 @@ type Overview struct {
 	StreamsLed   int       `json:"streams_leader,omitempty"`
 	ConsumersLed int       `json:"consumers_leader,omitempty"`
 	Messages     int64     `json:"messages"`
+	IsEstimate   bool      `json:"estimate,omitempty"` // Messages may include records that compaction has removed
 	Bytes        int64     `json:"bytes"`
 	Total        int       `json:"total"`
 	Accounts     []account `json:"account_details,omitempty"`
@@ -185,6 +186,7 @@ func (o *Overview) count(one *streamDetail, local streams.LocalState, server str
 		o.Consumers += one.State.Consumers
 	}
 	o.Messages += local.Messages
+	o.IsEstimate = o.IsEstimate || one.State.IsEstimate && local.Messages > 0
 	o.Bytes += local.Bytes
 	for i := range one.Consumers {
 		consumer := &one.Consumers[i]

@@ -245,8 +245,12 @@ func (p *Partition) LimitsFailed() error {
 // IsTiered reports whether the topic has old records in a bucket, or will have them.
 func (p *Partition) IsTiered() bool { return p.cfg.isTiered() }
 
-// IsCompacted reports whether the topic keeps only the newest record of each key.
-func (p *Partition) IsCompacted() bool { return p.cfg.settings().KeyRequired }
+// MayHaveGaps reports whether offsets from an offset on may have no record although Removed lacks them. Compaction leaves
+// such gaps, and so does the repair or adoption of a log, which only the broker with that log knows.
+func (p *Partition) MayHaveGaps(from record.Offset) bool {
+	files, hasFiles := p.Tiering().wholeLog().(ReplicaLog)
+	return p.cfg.settings().UsesCompaction || hasFiles && from < files.GapsBelow()
+}
 
 // UsesTransactions reports whether the log may have transactions. It can be true before the topic's flag arrives.
 func (p *Partition) UsesTransactions() bool { return p.txns.inUse() }

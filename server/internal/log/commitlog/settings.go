@@ -74,6 +74,8 @@ type Settings struct {
 	MessageBytes int  // bound on key + value + headers of one record
 	AppendTime   bool // records get the time at which their batch is committed
 	KeyRequired  bool // single records without a key are refused
+	// UsesCompaction stays set after compaction is turned off, because the log keeps its gaps.
+	UsesCompaction bool
 	// RecordsSubjects makes the header Nats-Subject the subject of a record. Otherwise it is only data.
 	RecordsSubjects bool
 	// DuplicateWindow is the time in which a record with the id of an earlier one is not written again; 0: none.

@@ -10,15 +10,15 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
-// checkedMax is the largest n for which seekLast reads a log that is not compacted. Such a log rarely has gaps, and a
-// position far before its end must not cost a read of the whole log.
+// checkedMax is the largest n for which seekLast reads a log that is not known to have gaps. A position far before the
+// end of such a log must not cost a read of the whole log.
 const checkedMax = 100_000
 
 // seekLast returns the offset of the nth last record in [start, end), or start if there are fewer. Compaction and repairs
 // leave gaps that only the batches show, so it counts the records in growing spans before the end.
 func seekLast(ctx context.Context, p *commitlog.Partition, start, end record.Offset, n int64) (record.Offset, *errcode.Error) {
 	withoutGaps := func(n int64) (record.Offset, *errcode.Error) { return p.Tiering().NthLast(ctx, p, start, end, n) }
-	if n == 0 || n > checkedMax && !p.IsCompacted() {
+	if n == 0 || n > checkedMax && !p.MayHaveGaps(start) {
 		return withoutGaps(n)
 	}
 	for span := n; ; span *= 2 {

@@ -29,6 +29,7 @@ type StreamState struct {
 	NumDeleted  int64            `json:"num_deleted,omitempty"` // between the first and the last sequence
 	Deleted     []uint64         `json:"deleted,omitempty"`
 	Consumers   int              `json:"consumer_count"`
+	IsEstimate  bool             `json:"estimate,omitempty"` // Messages may include records that compaction has removed
 }
 
 // describeConfig describes a stream without its state.
@@ -79,6 +80,7 @@ func (s *Service) describeLogs(ctx context.Context, t *broker.Topic) (StreamInfo
 			state.LastTime = last
 		}
 	}
+	state.IsEstimate = t.Set.UsesCompaction && state.Messages > 0
 	return info, nil
 }
 
