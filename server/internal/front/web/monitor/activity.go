@@ -17,7 +17,7 @@ const topicsMax = 1000
 var (
 	topicWrittenRecords = desc("topic_written_records_total", "Records that this broker has written to the topic as the leader.", "topic")
 	topicWrittenBytes   = desc("topic_written_bytes_total", "Bytes of record batches that this broker has written to the topic as the leader.", "topic")
-	topicRecords        = desc("topic_records", "Records in the partitions of the topic that this broker leads; an upper bound if it was ever compacted.", "topic")
+	topicRecords        = desc("topic_records", "Records in the topic's partitions that this broker leads; an upper bound if it was ever compacted.", "topic")
 	topicBytes          = desc("topic_stored_bytes", "Size of the partitions of the topic that this broker leads.", "topic")
 	topicReplicaLag     = desc("topic_replica_lag_records",
 		"Largest follower lag, in records, among the topic's partitions that this broker leads. Only in a cluster.", "topic")
