@@ -210,6 +210,62 @@ func TestTieringNeedsPermissionsOnTheTopic(t *testing.T) {
 	})
 }
 
+func TestDenialsFollowTheSubjectsOfAnAttachedTopic(t *testing.T) {
+	for name, row := range map[string]struct {
+		subjects      string   // of the owner's topic at first
+		before, after []string // the owner's requests before and after the attachment
+		isDenied      bool
+	}{
+		"other subjects":  {subjects: "news.*"},
+		"present subject": {subjects: "wage.*", before: []string{"SEND wage.anna x"}, isDenied: true},
+		"former subject":  {subjects: "wage.*", before: []string{"SEND wage.anna x", "TOPIC ALTER t subjects=news.*"}, isDenied: true},
+		"added later":     {subjects: "news.*", after: []string{"TOPIC ALTER t subjects=news.*,wage.*", "SEND wage.anna x"}, isDenied: true},
+		"renamed later": {subjects: "news.*", after: []string{
+			`UPDATE {"name":"t","subjects":["news.*"],"subject_transform":{"src":"news.*","dest":"wage.{{wildcard(1)}}"}}`,
+		}, isDenied: true},
+		"added and dropped later": {
+			subjects: "news.*", after: []string{"TOPIC ALTER t subjects=wage.*", "SEND wage.anna x", "TOPIC ALTER t subjects=news.*"}, isDenied: true,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			sim.Run(t, func(t *testing.T) {
+				bucket := membucket.New()
+				_, owner := start(t, bucket, 1)
+				change := func(requests []string) {
+					for _, request := range requests {
+						if config, isUpdate := strings.CutPrefix(request, "UPDATE "); isUpdate {
+							_, err := scenario.DialNATS(t, owner).Request("$JS.API.STREAM.UPDATE.t", []byte(config), time.Minute)
+							scenario.Must(t, err)
+							continue
+						}
+						expect(t, owner, request, "+OK")
+					}
+					<-time.After(3 * settleTime)
+				}
+				expect(t, owner, "TOPIC CREATE t subjects="+row.subjects+eager, "+OK", "SEND t x", "+OK")
+				change(row.before)
+
+				_, b := start(t, bucket, 1)
+				expect(t, b, "USER ADD root password=x admin=true", "root")
+				root := b.Line()
+				scenario.RequestLines(t, root, "AUTH root x\nUSER ADD ann password=x\nACL ADD ann consume topic:>\nACL ADD ann consume topic:wage.> deny=true",
+					"+OK…", "DATA…", "{…", "+OK…", "+OK…")
+				scenario.RequestLines(t, root, "TIER ATTACH t as=old", "DATA…", "{…")
+				change(row.after)
+				want := "MSG old/0@0…"
+				if row.isDenied {
+					want = "-ERR NOT_ALLOWED…"
+				}
+				scenario.RequestLines(t, b.Line(), "AUTH ann x\nGET old/0@0 1", "+OK…", want)
+
+				owner.Stop()
+				scenario.RequestLines(t, root, "TIER TAKEOVER t force=true", "DATA…", "{…")
+				scenario.RequestLines(t, b.Line(), "AUTH ann x\nGET old/0@0 1", "+OK…", want)
+			})
+		})
+	}
+}
+
 func TestStreamOfAClusterContinuesOnALoneServer(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		bucket := membucket.New()

@@ -20,6 +20,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
+	"github.com/trunkline-mq/trunkline/server/internal/transform"
 )
 
 // Attachments serves topics that exist in the bucket, and takes them over.
@@ -146,7 +147,11 @@ func (at *Attachments) alterAttached(ctx context.Context, t *Served, change Chan
 // follow gives an attached topic the subjects, the partitions and the flag for transactions that it has in the bucket.
 func (at *Attachments) follow(ctx context.Context, t *Served, source *Description) error {
 	t = t.Current()
-	if subjects := source.Bridging.Subjects.All(); !t.Meta.Bridging.Subjects.HasAll(bridging.Copied, subjects) {
+	subjects, err := source.subjectsBeyond(t.Set)
+	if err != nil {
+		return err
+	}
+	if !t.Meta.Bridging.Subjects.HasAll(bridging.Copied, subjects) {
 		add := func(m *catalog.Topic) { m.Bridging.Subjects = m.Bridging.Subjects.With(bridging.Copied, subjects) }
 		if err := at.alterAttached(ctx, t, Change{State: add}); err != nil {
 			return err
@@ -161,6 +166,27 @@ func (at *Attachments) follow(ctx context.Context, t *Served, source *Descriptio
 		return nil
 	}
 	return at.alterAttached(ctx, t, Change{Partitions: source.Partitions, AcceptReorder: true})
+}
+
+// subjectsBeyond returns patterns for the subjects that the records in the bucket may have, in addition to those that the
+// settings of an attached topic show. These settings do not follow the owner's.
+func (d *Description) subjectsBeyond(local *setting.Topic) ([]string, error) {
+	set, err := setting.Parse(d.Settings)
+	if err != nil {
+		return nil, err
+	}
+	subjects := d.Bridging.Subjects.All()
+	if set.Subjects != local.Subjects {
+		subjects = append(subjects, set.Patterns()...)
+	}
+	if config := setting.ParseStream(d.Stream).Config.Transform; config.Destination != "" && config != local.Stream.Config.Transform {
+		compiled, err := transform.New(config.Source, config.Destination)
+		if err != nil {
+			return nil, err
+		}
+		subjects = append(subjects, compiled.Pattern())
+	}
+	return subjects, nil
 }
 
 func (at *Attachments) catchUp(ctx context.Context, t *Served, a *attachment) error {
