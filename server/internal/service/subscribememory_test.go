@@ -61,3 +61,24 @@ func TestSubscriptionEndsIfANewTopicHasNoRoom(t *testing.T) {
 	f.publish("t.new", "n1")
 	expect(t, "events", in.drain(), "[revoked]")
 }
+
+func TestNewSubscriptionsLeaveRoomForRunningOnes(t *testing.T) {
+	for name, row := range map[string]struct {
+		partitions int
+		want       string
+	}{
+		"within the reserve": {16, "[n1]"},
+		"beyond the reserve": {64, "[revoked]"},
+	} {
+		f := withTopics(t)
+		f.limitMemory(128 << 10)
+		running, err := f.subscribe(f.allow("all"), "t.*", "")
+		f.must(err)
+		for isFull := false; !isFull; { // until even a new client is refused
+			isFull = len(f.subscribeUntilRefused(f.allow("all"), "_INBOX.a.%d")) == 0
+		}
+		f.must(f.do(f.local, f.creation(fmt.Sprint("t.new partitions=", row.partitions))))
+		f.publish("t.new", "n1")
+		expect(t, name, running.drain(), row.want)
+	}
+}

@@ -275,7 +275,20 @@ func TestRecentCopyOfDataDirectoryIsFrozenUntilItsTakeover(t *testing.T) {
 	drill := connect(t, server.Client)
 	drill.wantNumbers("orders@earliest", 1, 10)
 	drill.run("trunkline tier ls && ! trunkline topic trim orders/0@5 && ! trunkline tier takeover orders", 0, "frozen", "nothing was deleted", "--force")
+	line := server.Dial()
+	for _, publish := range []string{"SEND orders x", "BEGIN\nSEND orders x\nCOMMIT"} {
+		answer := line.Ask(publish)
+		for range strings.Count(publish, "\n") {
+			answer = line.Read()
+		}
+		if !strings.HasPrefix(answer, "-ERR") || !strings.Contains(answer, "data directory is a copy") {
+			t.Errorf("%q: got %s", publish, answer)
+		}
+	}
+	drill.run("trunkline topic create local && trunkline pub local x", 0)
 	drill.run("trunkline tier takeover orders --force", 0)
+	drill.publish(11, 12)
+	drill.wantNumbers("orders@earliest", 1, 12)
 	server.Term()
 	server.Restart()
 	drill = connect(t, server.Client)
