@@ -97,7 +97,7 @@ func (b *backingUp) attempt(ctx context.Context) (*run, error) {
 		return nil, err
 	}
 	now, err := b.topics(ctx)
-	if err == nil && slices.ContainsFunc(now.Topics, func(t backup.Topic) bool { return t.UsesTransactions() }) {
+	if err == nil && needsCut(r, now) {
 		err = b.advanceToCut(ctx, r, now)
 		if err == nil {
 			now, err = b.topics(ctx)

@@ -12,10 +12,35 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// advanceToCut moves a run that may split transactions to a later state that splits none. It copies only what the logs
-// have gained since, so that the cleaner has little time to pass the cut. now has the present topics.
+// needsCut reports whether a run may split a transaction, or lack both a job and its results. The latter needs a queue
+// that deletes its finished jobs, and records that have arrived since the run read the ends. now has the present topics.
+func needsCut(r *run, now backup.Topics) bool {
+	copied := make(map[string][]backup.Log)
+	for _, t := range r.Topics {
+		copied[t.ID] = t.Logs
+	}
+	var hasQueue, hasGrown bool
+	for _, t := range now.Topics {
+		if t.UsesTransactions() {
+			return true
+		}
+		hasQueue = hasQueue || t.IsQueue() && !slices.Contains(now.Copies, t.Name)
+		hasGrown = hasGrown || !slices.Equal(endsOf(t.Logs), endsOf(copied[t.ID]))
+	}
+	return hasQueue && hasGrown
+}
+
+func endsOf(logs []backup.Log) (ends []record.Offset) {
+	for _, l := range logs {
+		ends = append(ends, l.End)
+	}
+	return ends
+}
+
+// advanceToCut moves a run to a later state that splits no transaction, and has each job or its results. It copies only what
+// the logs have gained since, so that the cleaner has little time to pass the cut. now has the present topics.
 //
-// Queues are copied before the release, because a later commit could delete a job whose results the run leaves out.
+// Queues are copied before the release, because they could then delete a job whose results the run leaves out.
 func (b *backingUp) advanceToCut(ctx context.Context, r *run, now backup.Topics) error {
 	queues, _ := splitQueues(now)
 	if err := b.copyAll(ctx, &run{Number: r.Number}, queues); err != nil { // so that commits wait only for the newest jobs
@@ -24,7 +49,8 @@ func (b *backingUp) advanceToCut(ctx context.Context, r *run, now backup.Topics)
 	var cut backup.Cut
 	err := b.ask(ctx, b.client, "BACKUP CUT", nil, &cut)
 	if errors.Is(err, errcode.Of(errcode.BadArgs)) {
-		return errors.New("the server cannot keep transactions whole in a backup; upgrade it, or use the program trunkline of its version")
+		return errors.New("the server cannot keep transactions whole in a backup, or the jobs of a busy queue with their results; " +
+			"upgrade it, or use the program trunkline of its version")
 	}
 	if err != nil {
 		return err

@@ -28,6 +28,8 @@ type Topics struct {
 	Topics    []Topic  `json:"topics"`
 	Restoring []string `json:"restoring,omitempty"` // topics that are left out, because their restore is incomplete
 	Kept      []string `json:"kept,omitempty"`      // a standby's copies of deleted topics, which are left out too
+	// Copies names the topics that a standby copies from its primary, each partition by itself.
+	Copies []string `json:"copies,omitempty"`
 }
 
 // Cut is the result of BACKUP CUT. Each transaction is either complete in its logs and groups, or only in Log.Undecided.

@@ -59,6 +59,9 @@ func (bk *Backups) Topics(ctx context.Context, r request.Backup) (all backup.Top
 			all.Kept = append(all.Kept, meta.Name)
 		default:
 			topics = append(topics, t)
+			if t.IsStandbyCopy() {
+				all.Copies = append(all.Copies, meta.Name)
+			}
 			d := bk.describe(ctx, t)
 			if r.Tiered && t.IsAttached() && !bk.tiering.HasOwnRecords(ctx, t.served()) { // its owner has the records and the state of the bridges
 				d.Attached = true

@@ -43,6 +43,11 @@ func (tt *Table) Mirrored(name, id string) (*Topic, *errcode.Error) {
 	return t, nil
 }
 
+// IsStandbyCopy reports whether t is an active, read-only copy of a mirror with the option trunkline.
+func (t *Topic) IsStandbyCopy() bool {
+	return t.Meta.Mirror.IsReadOnly() && t.Meta.Mirror.Cluster != "" && !t.Set.IsKept
+}
+
 // checkMirror leaves the partitions, the stream and the mirrored settings of a copy to its mirror, until the promotion.
 func (a *Alteration) checkMirror(t *Topic, next *setting.Topic) *errcode.Error {
 	changesStream := a.Stream != nil && !bytes.Equal(a.Stream, t.Meta.Stream)

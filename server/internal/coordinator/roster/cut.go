@@ -34,10 +34,10 @@ func serveExportAll(ctx context.Context, _ *Roster, c *term, _ target) ([]backup
 }
 
 // Hold stops all coordinators from committing transactions, and then exports the groups. Until Release with the same id,
-// or for txnrun.HoldTime, each transaction is either complete in the groups and the logs, or undecided. Call Release also
-// after an error.
+// or for txnrun.HoldTime, each transaction is either complete in the groups and the logs, or undecided. A job that finishes
+// meanwhile stays in its queue. Call Release also after an error.
 func (r *Roster) Hold(ctx context.Context, id uint64) ([]backup.Group, *errcode.Error) {
-	if fault := r.broker.Levels().Check(broker.Level11, "a backup of topics with transactions"); fault != nil {
+	if fault := r.broker.Levels().Check(broker.Level11, "a backup of topics with transactions or of busy work queues"); fault != nil {
 		return nil, fault
 	}
 	partitions := r.Partitions()

@@ -91,8 +91,14 @@ func serveReadings(ctx context.Context, r *Roster, c *term, a trimArgs) (reading
 	return readingsReply{c.id, all}, fault
 }
 
-// servePrepareTrim answers the second round.
+// servePrepareTrim answers the second round. It waits for the hold of a backup, whose cut may lack the results of the jobs.
 func servePrepareTrim(ctx context.Context, r *Roster, c *term, a trimArgs) (termReply, *errcode.Error) {
+	if !c.Runs() {
+		return termReply{}, errUncertain
+	}
+	if ids, fault := c.Transactions(ctx); fault != nil || !ids.AwaitUnheld(ctx) {
+		return termReply{}, errUncertain
+	}
 	a.isRefreshed = true // by the first round
 	t, all, fault := r.readings(ctx, c, a)
 	if fault != nil {

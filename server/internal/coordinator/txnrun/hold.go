@@ -11,7 +11,8 @@ import (
 // HoldTime limits how long a backup can delay the commits of transactions.
 const HoldTime = 10 * time.Second
 
-// hold is a period in which no transaction is committed, so that a backup can find a cut that splits none.
+// hold is a period in which no transaction is committed, so that a backup can find a cut that splits none. The deletion
+// of finished jobs waits for it too.
 type hold struct {
 	id       uint64
 	until    time.Time
@@ -80,6 +81,14 @@ func (r *Runner) holdLocked() *hold {
 		r.hold = nil
 	}
 	return r.hold
+}
+
+// AwaitUnheld waits for the end of the present hold, if there is one. It reports whether the request and the term still last.
+func (r *Runner) AwaitUnheld(ctx context.Context) bool {
+	r.mu.Lock()
+	h := r.holdLocked()
+	r.mu.Unlock()
+	return h == nil || r.awaitRelease(ctx, h)
 }
 
 // awaitRelease reports whether a hold has ended before the request and the term.

@@ -2,12 +2,14 @@ package backup
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 )
@@ -82,4 +84,53 @@ func TestBackupAtACutHasTheOutputOfEachCommittedOffset(t *testing.T) {
 	committing.Wait()
 	to.run("trunkline restore "+dir, 0)
 	to.run("echo : $(trunkline sub out@earliest Q@earliest --exit) :", 0, ": first plain job :")
+}
+
+func TestBackupHasEachJobOrItsResult(t *testing.T) {
+	t.Parallel()
+	for name, results := range map[string]string{"the result is a record": "limits", "the result is the next job": "workqueue"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			source := harness.Start(t)
+			from, to, dir := connect(t, source.Client), connect(t, harness.Start(t).Client), t.TempDir()
+			worker := dialNATS(source)
+			api(t, worker, "STREAM.CREATE.JOBS", `{"name":"JOBS","retention":"workqueue"}`)
+			api(t, worker, "STREAM.CREATE.DONE", `{"name":"DONE","retention":"`+results+`"}`)
+			api(t, worker, "CONSUMER.CREATE.JOBS.workers", `{"stream_name":"JOBS","config":{"durable_name":"workers","ack_policy":"explicit"}}`)
+			from.run("trunkline pub JOBS job", 0)
+			worker.Send("PUB $JS.API.CONSUMER.MSG.NEXT.JOBS.workers _INBOX.a 0\r\n\r\n")
+			ack, _ := message(worker)
+			from.run("trunkline backup "+dir+" -s "+intercept(t, source.Client, "BACKUP READ", func() bool {
+				from.run("trunkline pub DONE done && trunkline request '"+ack+"' +ACK", 0)
+				from.run(`trunkline request '$JS.API.STREAM.INFO.JOBS' ''`, 0, `"messages":0`)
+				return false
+			}), 0)
+			to.run("trunkline restore "+dir, 0)
+			to.run("echo : $(trunkline sub JOBS@earliest DONE@earliest --exit) :", 0, ": done :")
+		})
+	}
+}
+
+func TestCutDelaysTheDeletionOfFinishedJobs(t *testing.T) {
+	t.Parallel()
+	source := harness.Start(t)
+	from := connect(t, source.Client)
+	worker := dialNATS(source)
+	api(t, worker, "STREAM.CREATE.JOBS", `{"name":"JOBS","retention":"workqueue"}`)
+	api(t, worker, "CONSUMER.CREATE.JOBS.workers", `{"stream_name":"JOBS","config":{"durable_name":"workers","ack_policy":"explicit"}}`)
+	from.run("trunkline pub JOBS job", 0)
+	worker.Send("PUB $JS.API.CONSUMER.MSG.NEXT.JOBS.workers _INBOX.a 0\r\n\r\n")
+	ack, _ := message(worker)
+	cut, err := from.Command(patient(t), "BACKUP CUT", nil)
+	must(t, err)
+	var held backup.Cut
+	must(t, json.Unmarshal(cut, &held))
+	from.run("trunkline request '"+ack+"' +ACK", 0)
+	worker.Send("PUB $JS.API.STREAM.INFO.JOBS _INBOX.a 0\r\n\r\n") // it deletes the finished jobs first
+	from.run("echo : $(trunkline sub JOBS@earliest --exit) :", 0, ": job :")
+	_, err = from.Command(patient(t), fmt.Sprint("BACKUP RELEASE ", held.Hold), nil)
+	must(t, err)
+	if _, info := message(worker); !strings.Contains(info, `"messages":0`) {
+		t.Errorf("after the release, the stream is %s", info)
+	}
 }
