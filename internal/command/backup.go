@@ -27,7 +27,7 @@ func ParseBackup(cmd *line.Command) (r request.Backup, err *errcode.Error) {
 	}
 	r.Word = c.word
 	switch r.Word {
-	case "LIST", "CUT":
+	case "LIST", "CUT", "COPIES":
 		err = c.noArgs()
 	case "TOPICS":
 		r.Tiered = slices.Equal(c.args, []string{"cleaned", "tiered"})

@@ -16,7 +16,7 @@ import (
 
 // Backup is a request for a part of a backup.
 type Backup struct {
-	Word  string // LIST, GROUP, TOPICS, CUT, RELEASE, LOG, READ, CHANGES or DELETED
+	Word  string // LIST, GROUP, TOPICS, CUT, RELEASE, COPIES, LOG, READ, CHANGES or DELETED
 	Group string
 	Hold  uint64 // the id of RELEASE; see backup.Cut
 	// Cleaned is true if the client of TOPICS can copy logs with backup.Log.Cleaned.

@@ -121,7 +121,7 @@ var verbs = [verbCount]struct {
 	Providers: {"PROVIDERS", fields, 0, 0, "PROVIDERS", true},
 	User:      {"USER", fields, 0, 0, "USER ADD|ALTER|DELETE|LIST|INFO|OWNED|TEST …", true},
 	ACL:       {"ACL", fields, 0, 0, "ACL ADD|DELETE|LIST|TEST …", true},
-	Backup:    {"BACKUP", fields, 0, 0, "BACKUP LIST|GROUP|TOPICS|CUT|RELEASE|LOG|READ|CHANGES|DELETED …", true},
+	Backup:    {"BACKUP", fields, 0, 0, "BACKUP LIST|GROUP|TOPICS|CUT|RELEASE|COPIES|LOG|READ|CHANGES|DELETED …", true},
 	Restore:   {"RESTORE", payload, 2, 2, "RESTORE CHECK|BEGIN|WRITE|GROUP|END|USERS|PART … <#bytes>", true},
 	Peer:      {name: "PEER", shape: rest},
 }

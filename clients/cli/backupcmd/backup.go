@@ -22,6 +22,7 @@ type backingUp struct {
 	keep          int
 	verify        bool
 	skipsInactive bool
+	allowsSplit   bool
 
 	client   *trunkline.Client
 	dir      *directory
@@ -98,7 +99,7 @@ func (b *backingUp) attempt(ctx context.Context) (*run, error) {
 	}
 	now, err := b.topics(ctx)
 	if err == nil && needsCut(r, now) {
-		err = b.advanceToCut(ctx, r, now)
+		err = b.advanceToWholeCut(ctx, r, now)
 		if err == nil {
 			now, err = b.topics(ctx)
 		}

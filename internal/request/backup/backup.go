@@ -40,6 +40,15 @@ type Cut struct {
 	Hold uint64 `json:"hold,omitempty,string"`
 }
 
+// PrimaryCheck is the result of BACKUP COPIES. It describes the last check of a standby's primary.
+type PrimaryCheck struct {
+	// Pending says why the copies with transactions may lack something. With it, the other fields do not count.
+	Pending        string  `json:"pending,omitempty"`
+	CheckedSeconds float64 `json:"checked_seconds"` // since the check began
+	// Ends has the ends that these copies share with the primary, by topic id and partition.
+	Ends map[string][]record.Offset `json:"ends"`
+}
+
 // Topic is a topic without its records.
 type Topic struct {
 	Name     string            `json:"name"`

@@ -67,6 +67,8 @@ func (a backupAdmin) backUp(ctx context.Context, r request.Backup) (any, *errcod
 		return a.cut(ctx)
 	case "RELEASE":
 		return struct{}{}, a.svc.opt.Groups.Release(ctx, r.Hold)
+	case "COPIES":
+		return a.copies(ctx), nil
 	case "LOG":
 		l, err := a.broker.Backups().Log(ctx, r.TopicID, r.Partition)
 		if t := a.broker.Topics().ByID(r.TopicID); t != nil && t.Set.Stream.Config.Schedules {

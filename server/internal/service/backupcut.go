@@ -1,12 +1,17 @@
 package service
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // exportTopics answers BACKUP TOPICS.
@@ -37,4 +42,47 @@ func (a backupAdmin) cut(ctx context.Context) (cut backup.Cut, fault *errcode.Er
 		cut.Groups[i] = a.exported(g)
 	}
 	return cut, fault
+}
+
+// copies answers BACKUP COPIES. Like a promotion, it makes the mirrors confirm their next checks.
+func (a backupAdmin) copies(ctx context.Context) backup.PrimaryCheck {
+	var mirrors []string
+	for _, t := range a.broker.Topics().All() {
+		if t.IsStandbyCopy() && t.UsesTransactions() && !slices.Contains(mirrors, t.Meta.Mirror.Mirror) {
+			mirrors = append(mirrors, t.Meta.Mirror.Mirror)
+		}
+	}
+	result := backup.PrimaryCheck{Ends: make(map[string][]record.Offset)}
+	for _, name := range mirrors {
+		for _, m := range a.svc.describeMirrors(ctx, mirrorArgs{Promoted: name}) {
+			if m.Name == name {
+				result.Pending = cmp.Or(result.Pending, a.addCopies(&m, result.Ends))
+				result.CheckedSeconds = max(result.CheckedSeconds, m.CheckedSeconds)
+			}
+		}
+	}
+	return result
+}
+
+// addCopies adds the ends of a mirror's copies with transactions, or returns why these copies may lack something.
+func (a backupAdmin) addCopies(m *answer.Mirror, ends map[string][]record.Offset) (pending string) {
+	if m.Error != "" {
+		return m.Error
+	}
+	if m.Standby == nil || !m.Standby.IsConfirmed {
+		return "the primary has not confirmed its state"
+	}
+	for _, d := range m.Topics {
+		t := a.broker.Topics().Lookup([]byte(d.Name))
+		switch {
+		case t == nil: // the primary's topic may have the rest of a transaction
+			return fmt.Sprintf("topic %s has no copy yet", d.Name)
+		case !t.IsStandbyCopy() || !t.UsesTransactions():
+		case d.State != answer.MirrorSynced || d.Pending != "":
+			return fmt.Sprintf("topic %s: %s", d.Name, cmp.Or(d.Error, d.Pending, d.State))
+		default:
+			ends[t.Meta.ID] = d.Ends
+		}
+	}
+	return ""
 }

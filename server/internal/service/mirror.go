@@ -33,7 +33,7 @@ const (
 var callMirrors = call.New[mirrorArgs, []mirrorProcess](call.Service, "mirrors")
 
 type mirrorArgs struct {
-	Promoted string `json:"promoted,omitempty"` // the mirror for whose confirmed check a promotion waits
+	Promoted string `json:"promoted,omitempty"` // the mirror for whose confirmed check a promotion or a backup waits
 }
 
 // awaitedTime is how long a mirror confirms its checks after a promotion has asked for that.

@@ -170,7 +170,7 @@ var rows = []row{
 	{`BRIDGE STORE orders {"name":"f","export":{}}`, "consume topic:orders", "PRODUCER_FENCED"},
 
 	{"BACKUP LIST", backsUp, "root"}, {"BACKUP GROUP clerks", backsUp, "positions"}, {"BACKUP TOPICS", backsUp, "orders"},
-	{"BACKUP RELEASE 1", backsUp, "TRANSACTION_BUSY"}, {"BACKUP CUT", backsUp, "orders"},
+	{"BACKUP RELEASE 1", backsUp, "TRANSACTION_BUSY"}, {"BACKUP CUT", backsUp, "orders"}, {"BACKUP COPIES", backsUp, "ends"},
 	{"BACKUP LOG id 0", backsUp, "UNKNOWN_TOPIC"}, {"BACKUP READ id 0 0", backsUp, "UNKNOWN_TOPIC"},
 	{"BACKUP CHANGES 0 users", backsUp, "root"}, {"BACKUP DELETED group none id", backsUp, "{}"},
 	{"RESTORE CHECK 0 2\r\n{}", admin, "+OK"}, {"RESTORE PART 0 1\r\n{", admin, "+OK"}, {"RESTORE BEGIN 0 2\r\n{}", admin, "BAD_NAME"},

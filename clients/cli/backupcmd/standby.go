@@ -1,0 +1,84 @@
+package backupcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+)
+
+// copiesPause is the time between two requests for the state of a standby's copies.
+const copiesPause = 200 * time.Millisecond
+
+// advanceToWholeCut is advanceToCut, also for a standby. A standby copies each partition by itself, so its transactions are
+// certainly whole only while it has everything of its primary. One check before the cut shows that the groups have the
+// offsets of all copied transactions. Another check after the cut shows that the primary has no further records.
+func (b *backingUp) advanceToWholeCut(ctx context.Context, r *run, now backup.Topics) error {
+	if b.allowsSplit || !slices.ContainsFunc(now.Topics, func(t backup.Topic) bool { return t.UsesTransactions() && slices.Contains(now.Copies, t.Name) }) {
+		return b.advanceToCut(ctx, r, now)
+	}
+	deadline := time.Now().Add(b.wait)
+	before, err := b.awaitCopies(ctx, deadline)
+	for err == nil {
+		if err := b.advanceToCut(ctx, r, now); err != nil {
+			return err
+		}
+		var after backup.PrimaryCheck
+		after, err = b.awaitCopies(ctx, time.Now().Add(b.wait))
+		if err != nil || r.hasEnds(before) && r.hasEnds(after) {
+			return err
+		}
+		if time.Now().After(deadline) {
+			return b.errMaySplit("the primary keeps receiving records")
+		}
+		before = after
+	}
+	return err
+}
+
+// awaitCopies waits for a check of the primary that begins after the call, and finds nothing missing.
+func (b *backingUp) awaitCopies(ctx context.Context, deadline time.Time) (backup.PrimaryCheck, error) {
+	for begin := time.Now(); ; {
+		var copies backup.PrimaryCheck
+		waited := time.Since(begin)
+		if err := b.ask(ctx, b.client, "BACKUP COPIES", nil, &copies); err != nil {
+			return copies, err
+		}
+		switch {
+		case copies.Pending != "":
+		case copies.CheckedSeconds < waited.Seconds():
+			return copies, nil
+		default:
+			copies.Pending = "the primary has not been checked yet"
+		}
+		if time.Now().After(deadline) {
+			return copies, b.errMaySplit(copies.Pending)
+		}
+		if waited >= 2*stableQuiet {
+			b.warn(errors.New("the standby's copies may have a part of a transaction"))
+		}
+		if err := backoff.Sleep(ctx, copiesPause); err != nil {
+			return copies, err
+		}
+	}
+}
+
+// hasEnds reports whether a run ends where the primary did.
+func (r *run) hasEnds(copies backup.PrimaryCheck) bool {
+	matched := 0
+	for _, t := range r.Topics {
+		if ends, ok := copies.Ends[t.ID]; ok && slices.Equal(ends, endsOf(t.Logs)) {
+			matched++
+		}
+	}
+	return matched == len(copies.Ends)
+}
+
+func (b *backingUp) errMaySplit(reason string) error {
+	return fmt.Errorf("no run is stored, because after %s this standby may still have only a part of a transaction: %s; "+
+		"back up the primary, raise --wait, or accept this with --allow-split", b.wait, reason)
+}

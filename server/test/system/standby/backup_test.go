@@ -1,0 +1,48 @@
+package standby
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
+)
+
+func TestBackupOfAStandbySplitsNoTransaction(t *testing.T) {
+	p := start(t)
+	p.atPrimary("trunkline topic create debits && trunkline topic create credits && trunkline pub plain a")
+	p.copyCluster()
+	p.awaitSameRecords("plain")
+	refused := func(reason string) {
+		t.Helper()
+		out, code := p.try("trunkline backup saved --wait 3s")
+		if code != "1" || !strings.Contains(out, "--allow-split") || !strings.Contains(out, reason) {
+			t.Fatalf("the backup exits with %s, want a refusal with %q:\n%s", code, reason, out)
+		}
+	}
+
+	// The open transaction keeps the credit of the committed one from the standby.
+	open := kafkaconn.NewTransactor(t, p.primary.Kafka, "open").Write("credits", "other")
+	kafkaconn.NewTransactor(t, p.primary.Kafka, "transfer").Write("debits", "debit").Write("credits", "credit").Commit()
+	p.eventually("trunkline sub debits@earliest --exit", "debit")
+	refused("credits")
+	p.run("trunkline backup saved --allow-split", "as run 1")
+
+	open.Abort()
+	p.run("trunkline backup saved", "as run 2")
+	restored := " -s " + harness.Start(t).Client
+	p.run("trunkline restore saved" + restored)
+	p.run("echo : $(trunkline sub debits@earliest --exit"+restored+") $(trunkline sub credits@earliest --exit"+restored+") :", ": debit credit :")
+
+	p.primary.Kill()
+	refused("no run is stored")
+}
+
+func TestBackupOfAStandbyWithoutTransactionsNeedsNoPrimary(t *testing.T) {
+	p := start(t)
+	p.atPrimary("trunkline pub plain a")
+	p.copyCluster()
+	p.awaitSameRecords("plain")
+	p.primary.Kill()
+	p.run("trunkline backup saved", "as run 1")
+}
