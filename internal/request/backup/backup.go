@@ -115,6 +115,8 @@ type Log struct {
 	Arrivals []Arrival `json:"arrivals,omitempty"`
 	// Schedules is set only by BACKUP LOG.
 	Schedules Schedules `json:"schedules,omitzero"`
+	// Erasures is set only by BACKUP CHANGES.
+	Erasures Erasures `json:"erasures,omitzero"`
 	// Unreadable replaces the other fields if a tiered log cannot be described without its bucket. No run stores it.
 	Unreadable string `json:"unreadable,omitempty"`
 }
@@ -143,10 +145,6 @@ type CleanedLog struct {
 	// HasLostStart is set if the first segments are missing, although no trim has deleted them.
 	HasLostStart bool `json:"lost_start,omitempty"`
 }
-
-// ErasedHeader marks a removed message whose contents are erased. Its batch is not compressed, so that a backup can notice
-// an erasure without decoding.
-const ErasedHeader = "Trunkline-Erased"
 
 // Batches is the result of BACKUP READ, which is not JSON.
 type Batches []byte

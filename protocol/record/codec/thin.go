@@ -51,9 +51,9 @@ func (t *Thinner) Thin(b record.Batch, keep func(record.Offset, *record.Record) 
 	return t.pack(b.Codec())
 }
 
-// Replace returns b without compression, with the key, value and headers that edit gives to the record at an offset. The
+// Replace returns b without compression, with the key, value and headers that edit gives to the selected records. The
 // result is valid until the next call. b must have passed Check.
-func (t *Thinner) Replace(b record.Batch, at record.Offset, edit func(*record.Record)) (record.Batch, error) {
+func (t *Thinner) Replace(b record.Batch, selects func(record.Offset) bool, edit func(*record.Record)) (record.Batch, error) {
 	r := &t.reader
 	r.Reset(b, record.BatchBytesMax)
 	t.plain = append(t.plain[:0], b[:record.HeaderBytes]...)
@@ -66,7 +66,7 @@ func (t *Thinner) Replace(b record.Batch, at record.Offset, edit func(*record.Re
 		}
 		encoded := source[from:r.plain.Position()]
 		from = r.plain.Position()
-		if o == at {
+		if selects(o) {
 			edit(&t.rec)
 			encoded = withContents(encoded, &t.rec)
 		}

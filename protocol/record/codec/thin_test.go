@@ -71,7 +71,7 @@ func TestReplaceChangesOneRecordOfAThinnedBatch(t *testing.T) {
 	defer thinner.Close()
 	for c := record.CodecNone; c <= record.CodecZstd; c++ {
 		thinned, _ := thinner.Append(nil, batchToThin(t, c), func(o record.Offset, _ *record.Record) bool { return o%2 == 1 })
-		b, err := thinner.Replace(thinned, 103, func(r *record.Record) { r.Value = []byte("new") })
+		b, err := thinner.Replace(thinned, func(o record.Offset) bool { return o == 103 }, func(r *record.Record) { r.Value = []byte("new") })
 		if err != nil || b.Check() != nil || b.Codec() != record.CodecNone || b.NextOffset() != 106 || b.BaseSequence() != 40 {
 			t.Fatalf("codec %d: %v, header %x", c, err, b[:record.HeaderBytes])
 		}

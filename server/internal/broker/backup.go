@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -20,6 +21,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/protocol/record/codec"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -228,6 +230,7 @@ func (bk *Backups) Log(ctx context.Context, topicID string, id partition.ID) (l 
 		return l, errcode.From(err, errcode.StorageUnavailable)
 	}
 	l.Removed = removed
+	l.Erasures = backup.Erasures{} // a restore leaves the removed messages out
 	l.Bytes = p.Log().Stats().Bytes
 	return l, nil
 }
@@ -249,6 +252,7 @@ func (bk *Backups) addNote(ctx context.Context, t *Topic, p *commitlog.Partition
 	noted, err := bk.askProgress(ctx, t, p)
 	l.TTLsFrom = min(noted.TTLsFrom, l.End)
 	l.Arrivals = noted.Arrivals
+	l.Erasures = noted.Erasures
 	l.Schedules = noted.Schedules.Below(l.End)
 	return err
 }
@@ -299,7 +303,11 @@ func (bk *Backups) Read(ctx context.Context, q request.Backup) (all backup.Batch
 		r, err := p.LeadersRecords(ctx, from)
 		for err == nil && len(all) < bytesMax {
 			var batch record.Batch
-			if batch, err = r.Next(ctx, end); err == nil {
+			batch, err = r.Next(ctx, end)
+			if err == nil && q.Bytes > 0 {
+				batch, err = withoutErased(p, batch)
+			}
+			if err == nil {
 				all = appendUnlessAborted(reserve(all, batch, end, bytesMax), p, batch)
 			}
 		}
@@ -362,6 +370,17 @@ func reserve(all []byte, first record.Batch, end record.Offset, bytesMax int) []
 	}
 	batches := min(int64(end-first.BaseOffset())/int64(first.LastDelta()+1), int64(bytesMax/len(first)))
 	return make([]byte, 0, int(batches+1)*len(first)*9/8)
+}
+
+// withoutErased drops the blank records of erased messages. A standby compares its last record with the source's, and would
+// take a blank record for evidence that the source has lost records.
+func withoutErased(p *commitlog.Partition, b record.Batch) (record.Batch, error) {
+	if !p.HasRemovals() || b.Control() || !bytes.Contains(b, []byte(backup.ErasedHeader)) {
+		return b, nil
+	}
+	var thinner codec.Thinner
+	defer thinner.Close()
+	return thinner.Append(nil, b, func(at record.Offset, r *record.Record) bool { return !backup.IsErased(r) || !p.Removed().Has(at) })
 }
 
 func appendUnlessAborted(all []byte, p *commitlog.Partition, b record.Batch) []byte {

@@ -37,7 +37,7 @@ func cleaningJob(t *Topic, p *commitlog.Partition) (cleaner.Job, bool) {
 	}
 	rules.Retention = t.Set.StoreAge()
 	rules.SegmentBytes = logSettings(t).Bounded().SegmentBytes
-	return cleaner.Job{Partition: p, Rules: rules, IDWindow: t.Set.DuplicateWindow}, true
+	return cleaner.Job{Partition: p, Rules: rules, IDWindow: t.Set.DuplicateWindow, IsCopy: t.Meta.Mirror.Cluster != ""}, true
 }
 
 // cleanedPartitions returns the open partitions of t that have rules for the cleaner.

@@ -58,6 +58,11 @@ func (cl *Cleaning) Erase(ctx context.Context, t *Topic, id partition.ID, at rec
 	if !isRemoved {
 		return nil
 	}
+	if t.Current().Set.IsExact() { // standbys copy the list of erasures
+		if _, fault := p.Ask(ctx, commitlog.Question{Action: commitlog.AskRemove, Erased: &at}); fault != nil {
+			return notErased(fault)
+		}
+	}
 	if err := cl.eraseAll(ctx, t, eraseArgs{TopicID: t.Meta.ID, Partition: id, Offset: at}); err != nil {
 		return notErased(err)
 	}

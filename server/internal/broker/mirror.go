@@ -252,6 +252,9 @@ func (ms Mirrors) Remove(ctx context.Context, r *mirroring.Removal) error {
 	if fault == nil && r.Schedules != nil {
 		fault = p.RestoreNote(ctx, r.Arrivals, *r.Schedules)
 	}
+	if fault == nil && r.Erasures != nil {
+		_, fault = p.Ask(ctx, commitlog.Question{Action: commitlog.AskRemove, Erasures: r.Erasures})
+	}
 	if fault != nil {
 		return fault
 	}

@@ -214,6 +214,8 @@ type Removal struct {
 	// Schedules and Arrivals precede the records of an exact stream that they describe.
 	Schedules *backup.Schedules `json:"schedules,omitempty"`
 	Arrivals  []backup.Arrival  `json:"arrivals,omitempty"`
+	// Erasures replaces the list of erased messages. Each replica then erases them in the background.
+	Erasures *backup.Erasures `json:"erasures,omitempty"`
 }
 
 // Groups has one consumer group, or all durable consumers of a stream.

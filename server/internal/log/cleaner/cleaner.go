@@ -29,6 +29,8 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/logio"
+	"github.com/trunkline-mq/trunkline/internal/offsetrange"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -52,6 +54,8 @@ type Job struct {
 	Clock     *ageclock.Clock // for the age of tombstones; may be nil
 	Disk      *datadir.Dir    // on whose disk the log is; nil: that is unknown
 	IDWindow  time.Duration   // records with message ids stay this long, because a restart reads the ids from them
+	// IsCopy is set if the log is or was that of a standby, whose erasures are left to the cleaner.
+	IsCopy bool
 }
 
 // Totals describe the work since the start.
@@ -85,6 +89,9 @@ type task struct {
 
 	planner  compact.Planner // used only by Run
 	idsSaved record.Offset   // end of the records whose ids are saved; used only by Run
+
+	erasures backup.Erasures  // the last list that was seen; used only by Run
+	unerased offsetrange.List // the erasures that remain to do; used only by Run
 }
 
 // New returns a Cleaner that does nothing before Run.
@@ -248,6 +255,7 @@ func (c *Cleaner) visit(ctx context.Context, j Job, holds func() bool) {
 	w := &work{Job: j, cleaner: c, task: t, holds: holds}
 	begin := time.Now()
 	more, err := w.run(ctx, force)
+	err = cmp.Or(err, w.eraseCopies(ctx))
 
 	c.mu.Lock()
 	t.status.State, t.hasLog = "", !errors.Is(err, commitlog.ErrNoReplica) && !errors.Is(err, commitlog.ErrNotCleanable)

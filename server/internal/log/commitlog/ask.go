@@ -25,6 +25,9 @@ type Question struct {
 	Arrivals  []limits.Arrival  `json:"arrivals,omitempty"`
 	Schedules *backup.Schedules `json:"schedules,omitempty"` // like Arrivals
 	Finished  bool              `json:"finished,omitempty"`  // a queue removes the messages by itself
+	// With AskRemove, Erased is added to the list of erased messages, and Erasures replaces that list.
+	Erased   *record.Offset   `json:"erased,omitempty"`
+	Erasures *backup.Erasures `json:"erasures,omitempty"`
 
 	Search *Search `json:"search,omitempty"`
 	Count  int64   `json:"count,omitempty"` // with AskNthLast

@@ -53,6 +53,12 @@ func (sr *streamRules) describeNote(l *backup.Log) error {
 	err := sr.removals.Check(sr.route.Load().log)
 	var note limits.Note
 	_ = json.Unmarshal(sr.removals.stored.Note(), &note) // there may be none yet
+	l.Erasures = note.Erasures
+	if inv := sr.currentInventory(); inv != nil { // a watcher sees the change before the note is stored
+		inv.mu.RLock()
+		l.Erasures = *inv.Erasures()
+		inv.mu.RUnlock()
+	}
 	switch {
 	case rules.TTLs && note.Rules.TTLs:
 		l.TTLsFrom = note.TTLsFrom

@@ -1,9 +1,13 @@
 package commitlog
 
 import (
+	"bytes"
+	"encoding/json"
 	"fmt"
 	"sync/atomic"
 
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
@@ -50,6 +54,15 @@ func (rm *Removals) ForGood() *removal.Set {
 	}
 	_, _ = rm.stored.Load() // then the set is empty; Check reports the error
 	return &rm.stored.Set
+}
+
+// Erasures returns the list of erased messages that this broker's replica has stored. ForGood loads it.
+func (rm *Removals) Erasures() backup.Erasures {
+	var note limits.Note
+	if text := rm.stored.Note(); bytes.Contains(text, []byte(`"erasures"`)) { // most notes need no parsing
+		_ = json.Unmarshal(text, &note) // the leader reports a damaged note
+	}
+	return note.Erasures
 }
 
 // Stored returns the store of this broker's replica. Followers copy that of the leader.

@@ -190,6 +190,12 @@ func (sr *streamRules) remove(ctx context.Context, q *Question) error {
 	inv.mu.Lock()
 	inv.RestoreArrivals(q.Arrivals)
 	inv.RestoreSchedules(q.Schedules)
+	if q.Erasures != nil {
+		*inv.Erasures() = *q.Erasures
+	}
+	if q.Erased != nil {
+		*inv.Erasures() = inv.Erasures().With(*q.Erased)
+	}
 	if q.Finished {
 		inv.CountDrops(q.Offsets)
 	}

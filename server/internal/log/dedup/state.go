@@ -15,6 +15,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/msgid"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -62,6 +63,9 @@ const (
 )
 
 var idHeader = []byte(jetstream.IDHeader)
+
+// HashHeader has the msgid.ID of an erased message. Its name contains idHeader, so that one search of a batch finds both.
+const HashHeader = jetstream.IDHeader + "-Hash"
 
 // apply adds the next batch of the log. Numbered and compressed batches come from PRODUCE, which ignores ids.
 func (s *State) apply(b record.Batch, from Origin, now time.Time) {
@@ -117,6 +121,9 @@ func eachID(b record.Batch, visit func(entry)) {
 
 // IDOf returns the id of a record, or the zero ID.
 func IDOf(r *record.Record) msgid.ID {
+	if len(r.Headers) == 2 && backup.IsErased(r) && string(r.Headers[1].Key) == HashHeader && len(r.Headers[1].Value) == len(msgid.ID{}) {
+		return msgid.ID(r.Headers[1].Value)
+	}
 	for i := range r.Headers {
 		if bytes.Equal(r.Headers[i].Key, idHeader) {
 			return msgid.Of(r.Headers[i].Value)

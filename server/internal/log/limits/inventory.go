@@ -3,6 +3,7 @@ package limits
 import (
 	"slices"
 
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -55,6 +56,9 @@ func (inv *Inventory) Note() Note {
 	n.Schedules = inv.scheduleState()
 	return n
 }
+
+// Erasures returns the list of erased messages, which the caller may replace.
+func (inv *Inventory) Erasures() *backup.Erasures { return &inv.note.Erasures }
 
 // Rules returns the present rules.
 func (inv *Inventory) Rules() *Rules { return &inv.note.Rules }

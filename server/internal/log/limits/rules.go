@@ -104,4 +104,5 @@ type Note struct {
 
 	Schedules backup.Schedules `json:"schedules,omitzero"`
 	Dropped   Dropped          `json:"dropped,omitzero"`
+	Erasures  backup.Erasures  `json:"erasures,omitzero"` // earlier versions drop it
 }

@@ -184,6 +184,10 @@ func (s *standby) followRemovals(ctx context.Context, l *mirror.CopiedLog) error
 		return nil
 	}
 	removed := offsetrange.List(p.goal.Removed)
+	var erasures *backup.Erasures
+	if p.goal.Erasures.Count > 0 && (p.applied == nil || !reflect.DeepEqual(p.applied.Erasures, p.goal.Erasures)) {
+		erasures = &p.goal.Erasures
+	}
 	if p.applied != nil {
 		removed = removed.Without(offsetrange.List(p.applied.Removed))
 	}
@@ -191,8 +195,8 @@ func (s *standby) followRemovals(ctx context.Context, l *mirror.CopiedLog) error
 	if p.goal.HasLostStart {
 		start = l.Trimmed
 	}
-	if len(removed) > 0 || start > l.Trimmed {
-		removal := mirroring.Removal{Place: l.Place(), Start: start, Removed: backup.Ranges(removed)}
+	if len(removed) > 0 || start > l.Trimmed || erasures != nil {
+		removal := mirroring.Removal{Place: l.Place(), Start: start, Removed: backup.Ranges(removed), Erasures: erasures}
 		if err := l.Topic.Target.Step(ctx, mirroring.StepRemove, removal, nil); err != nil {
 			return err
 		}

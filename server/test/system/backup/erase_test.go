@@ -39,7 +39,7 @@ func TestErasedMessagesLeaveTheFilesOfAllReplicas(t *testing.T) {
 	c.WaitInSync("S")
 	const last = 40 // enough for a journal
 	publish := func(seq int) string {
-		return fmt.Sprintf("trunkline pub s card-%02d -H Nats-Msg-Id:%[1]d -H Note:card-%02[1]d", seq)
+		return fmt.Sprintf("trunkline pub s card-%02d -H Nats-Msg-Id:card-%02[1]d -H Nats-Note:card-%02[1]d -H Note:card-%02[1]d", seq)
 	}
 	for seq := 1; seq <= last; seq++ {
 		from.run(publish(seq), 0)
@@ -79,6 +79,24 @@ func TestCompactionErasesThePurgedLastMessage(t *testing.T) {
 	if found := filesWith(t, s.Data, "kept"); found != nil {
 		t.Errorf("the only message is in %s", found)
 	}
+}
+
+func TestErasedMessageKeepsItsEffectsWithoutItsHeaders(t *testing.T) {
+	t.Parallel()
+	s := harness.Start(t, "--listen", harness.FreeAddress(t))
+	from := connect(t, s.Client)
+	const request = "trunkline request '$JS.API.STREAM."
+	const rollup = "trunkline pub s.anna new -H Nats-Rollup:all -H Nats-Msg-Id:anna-1"
+	from.run(request+`CREATE.S' '{"name":"S","subjects":["s.*"],"allow_rollup_hdrs":true}' && trunkline pub s.bert old && `+rollup, 0)
+	from.run("trunkline pub s.bert later && "+request+`MSG.DELETE.S' '{"seq":2}'`, 0, `"success":true`)
+	s.Kill()
+	if found := filesWith(t, s.Data, "anna"); found != nil {
+		t.Errorf("the subject or the id is in %s", found)
+	}
+	s.Restart()
+	from.run(rollup, 0) // its id still counts
+	from.run("echo : $(trunkline sub S@earliest --exit) :", 0, ": later :")
+	from.run(request+`INFO.S' '{"subjects_filter":">"}'`, 0, `"subjects":{"s.bert":1}`)
 }
 
 func TestRestoreFailsForAGroupThatCannotTakeItsOffsets(t *testing.T) {

@@ -112,3 +112,35 @@ func TestErasureByTheGuideLeavesNoPersonalData(t *testing.T) {
 		}
 	}
 }
+
+func TestStandbyRepeatsErasures(t *testing.T) {
+	p := start(t)
+	scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
+	const last = 80
+	p.atPrimary(fmt.Sprintf("for n in $(seq %d); do trunkline pub s card-$n. -H Nats-Msg-Id:card-$n.; done", last))
+	p.copyCluster()
+	p.awaitSameRecords("S")
+	erase := func(seqs string) {
+		p.atPrimary(`for n in ` + seqs + `; do trunkline request '$JS.API.STREAM.MSG.DELETE.S' '{"seq":'$n'}' | grep success; done`)
+	}
+	awaitErased := func(seqs ...int) {
+		t.Helper()
+		for _, seq := range seqs {
+			text := fmt.Sprintf("card-%d.", seq)
+			harness.Eventually(t, "the standby has no "+text, func() bool { return filesWith(p.standby.Data, text) == nil })
+		}
+		p.awaitSameRecords("S")
+		p.await(`"state":"synced"`)
+	}
+	erase("5")
+	awaitErased(5)
+	erase("1")
+	awaitErased(1)
+
+	// The list of the last erasures overflows, and the standby's last record is blank at the primary.
+	p.standby.Kill()
+	erase(fmt.Sprintf("3 $(seq 10 %d)", last))
+	p.standby.Restart()
+	awaitErased(3, 10, 50, last)
+	p.run("trunkline sub S@earliest --exit", "card-2.", "card-4.", "card-9.")
+}
