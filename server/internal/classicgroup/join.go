@@ -61,6 +61,25 @@ func (g *Group) admit(j *Join) Code {
 	if len(g.members) > 0 && (j.Type != g.kind || !slices.ContainsFunc(j.Protocols, g.isCommon)) {
 		return InconsistentProtocol
 	}
+	isNew := j.ID == "" && g.instances[j.Instance] == nil
+	if g.MetadataBytesWith(j) > MetadataBytesMax || isNew && len(g.members)+len(g.invited) >= MembersMax {
+		return Full
+	}
+	return OK
+}
+
+// Bytes estimates the size of the members without their assignments, and the size of these.
+func (g *Group) Bytes() (metadata, assignments int) {
+	const invitedBytes = 128
+	for _, m := range g.members {
+		metadata += m.size()
+		assignments += len(m.Assignment)
+	}
+	return metadata + invitedBytes*len(g.invited), assignments
+}
+
+// MetadataBytesWith estimates the size that the members have after a join, without their assignments.
+func (g *Group) MetadataBytesWith(j *Join) int {
 	old := cmp.Or(g.instances[j.Instance], g.members[j.ID])
 	grown := j.Member
 	grown.ID = cmp.Or(j.ID, j.FreshID)
@@ -70,10 +89,7 @@ func (g *Group) admit(j *Join) Code {
 			size += m.size()
 		}
 	}
-	if size > MetadataBytesMax || j.ID == "" && old == nil && len(g.members)+len(g.invited) >= MembersMax {
-		return Full
-	}
-	return OK
+	return size
 }
 
 func (g *Group) isCommon(p Protocol) bool {

@@ -138,6 +138,7 @@ func (k *classicMembers) runLocked() {
 		k.waiting[a.Ticket] <- a // does not block
 		delete(k.waiting, a.Ticket)
 	}
+	k.recountLocked()
 	if at := k.state.Deadline(); !at.IsZero() {
 		k.group.scheduleLocked(max(time.Until(at), 0))
 	}

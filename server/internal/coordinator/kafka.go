@@ -48,13 +48,18 @@ func (g *Group) takeOverLocked(now time.Time) {
 	}
 }
 
-// await runs a request that gets an Answer, and waits for that.
-func (g *Group) await(ctx context.Context, refusal classicgroup.Code,
+// await runs a request that gets an Answer, and waits for that. An error of checkRoom refuses the request.
+func (g *Group) await(ctx context.Context, refusal classicgroup.Code, checkRoom func(*classicMembers) *errcode.Error,
 	step func(k *classicMembers, now time.Time, t classicgroup.Ticket)) (classicgroup.Answer, *errcode.Error) {
 	got := make(chan classicgroup.Answer, 1)
+	var noRoom *errcode.Error
 	err := g.withClassic(func(k *classicMembers, now time.Time) {
 		if g.admitClassicLocked(k) != classicgroup.OK {
 			got <- classicgroup.Answer{Code: refusal}
+			return
+		}
+		noRoom = checkRoom(k)
+		if noRoom != nil {
 			return
 		}
 		k.tickets++
@@ -62,7 +67,7 @@ func (g *Group) await(ctx context.Context, refusal classicgroup.Code,
 		step(k, now, k.tickets)
 		k.runLocked()
 	})
-	if err != nil {
+	if err := cmp.Or(err, noRoom); err != nil {
 		return classicgroup.Answer{}, err
 	}
 	select {
@@ -90,7 +95,8 @@ func (c *Coordinator) JoinKafka(ctx context.Context, name string, j classicgroup
 	if err != nil {
 		return classicgroup.Answer{}, err
 	}
-	return g.await(ctx, classicgroup.InconsistentProtocol, func(k *classicMembers, now time.Time, t classicgroup.Ticket) {
+	checkRoom := func(k *classicMembers) *errcode.Error { return k.checkJoinFitsLocked(&j) }
+	return g.await(ctx, classicgroup.InconsistentProtocol, checkRoom, func(k *classicMembers, now time.Time, t classicgroup.Ticket) {
 		k.used = true
 		g.native.kafka.isConsumerType = false
 		g.takeOverLocked(now)
@@ -104,7 +110,8 @@ func (c *Coordinator) SyncKafka(ctx context.Context, name string, s classicgroup
 	if err != nil {
 		return classicgroup.Answer{}, err
 	}
-	return g.await(ctx, classicgroup.UnknownMember, func(k *classicMembers, now time.Time, t classicgroup.Ticket) { k.state.Sync(now, t, s) })
+	checkRoom := func(k *classicMembers) *errcode.Error { return k.checkAssignmentsFitLocked(s.Assignments) }
+	return g.await(ctx, classicgroup.UnknownMember, checkRoom, func(k *classicMembers, now time.Time, t classicgroup.Ticket) { k.state.Sync(now, t, s) })
 }
 
 // HeartbeatKafka handles Heartbeat.

@@ -12,18 +12,24 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 )
 
 // The groups of a coordinator partition may together have the size of the memory budget. They are not among its shares,
 // because closing a connection does not free them. Only growth is refused: new groups of clients, larger settings, more
-// partitions and longer metadata of offsets. So stored groups always load, and backups and standbys always copy them.
+// partitions or classic members, and longer metadata of offsets. So stored groups always load, and backups and standbys
+// always copy them.
 
 // Estimates of the memory in bytes.
 const (
 	groupBytes     = 8 << 10 // without the settings
 	partitionBytes = 3 << 9  // for each partition of a group that delivers records
+	ownerBytes     = 96      // for each partition that the leader of a classic Kafka group has assigned
 	positionBytes  = 1 << 9  // for each partition of another group, and each position that a transaction has staged
 )
+
+// classicIncludedBytes is the part of groupBytes that is for the members of a classic Kafka group.
+const classicIncludedBytes = 4 << 10
 
 // roomRetry is the pause before a group checks again whether its new partitions fit.
 const roomRetry = 5 * time.Second
@@ -35,6 +41,9 @@ var ErrNoRoom = errors.New("there is no room for more groups")
 type groupRoom struct {
 	fixed    int64 // fixedBytes; 0 while the registry does not have the group, so that it is not counted
 	reserved int64 // reservedBytes, until the group has taken up these partitions
+	// classic is the most memory that members with Kafka's classic protocol have needed in this term. It does not fall, so that
+	// members can restart while there is no room.
+	classic  int64
 	staged   int   // the weight of the open transactions
 	delivers bool  // the group has a sender
 	counted  int64 // bytes that environment.groupBytes includes
@@ -107,7 +116,7 @@ func (room *groupRoom) bytes(size group.Size) int64 {
 	if room.fixed == 0 {
 		return 0
 	}
-	return room.fixed + max(room.reserved, room.stateBytes(size)) + int64(room.staged)*positionBytes
+	return room.fixed + max(room.reserved, room.stateBytes(size)) + int64(room.staged)*positionBytes + max(room.classic-classicIncludedBytes, 0)
 }
 
 // recountLocked updates the group's part of the sum. It takes constant time.
@@ -178,6 +187,43 @@ func (g *groupCore) checkPositionsFitLocked(all []group.StoredPosition) *errcode
 
 func (g *groupCore) errPositionsRefused() *errcode.Error {
 	return g.env.errNoRoom("the new offsets of group " + g.meta.Name + " do not fit")
+}
+
+// recountLocked counts the memory of the members and their assignments.
+func (k *classicMembers) recountLocked() {
+	metadata, assignments := k.state.Bytes()
+	k.group.room.classic = max(k.group.room.classic, int64(metadata+assignments+ownerBytes*len(k.owners)))
+	k.group.recountLocked()
+}
+
+// checkJoinFitsLocked returns an error if there is no room for a member's subscription.
+func (k *classicMembers) checkJoinFitsLocked(j *classicgroup.Join) *errcode.Error {
+	_, assignments := k.state.Bytes()
+	return k.checkFitsLocked(k.state.MetadataBytesWith(j) + assignments + ownerBytes*len(k.owners))
+}
+
+// checkAssignmentsFitLocked returns an error if there is no room for the assignments of a leader.
+func (k *classicMembers) checkAssignmentsFitLocked(all map[string][]byte) *errcode.Error {
+	if len(all) == 0 {
+		return nil
+	}
+	bytes, _ := k.state.Bytes()
+	for _, assignment := range all {
+		bytes += len(assignment)
+		if k.state.Head().Type == classicgroup.Consumer {
+			bytes += ownerBytes * len(classicgroup.Assigned(assignment))
+		}
+	}
+	return k.checkFitsLocked(bytes)
+}
+
+func (k *classicMembers) checkFitsLocked(bytes int) *errcode.Error {
+	g := k.group
+	growth := int64(bytes) - max(g.room.classic, classicIncludedBytes)
+	if growth <= 0 || g.env.groupBytes.Load()+growth <= g.env.limitWithReserve() {
+		return nil
+	}
+	return g.env.errNoRoom("the members of group " + g.meta.Name + " do not fit")
 }
 
 // admitTopicLocked returns how many partitions of a topic the group reads. If the new ones do not fit, these are only the

@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 )
 
 func TestGroupsStayWithinTheBudgetUnlessTheyAreRestored(t *testing.T) {
@@ -149,5 +150,41 @@ func TestOffsetsGrowOnlyWhileTheyFit(t *testing.T) {
 		f.expect("counted bytes", f.c.env.groupBytes.Load(), empty+4*positionBytes+int64(long.ExtraBytes()))
 		f.must(commit(offset(0, 0))(f))
 		f.expect("counted bytes without metadata", f.c.env.groupBytes.Load(), empty+4*positionBytes)
+	})
+}
+
+func TestClassicMembersGrowOnlyWhileTheyFit(t *testing.T) {
+	const large = 100 << 10
+	type row struct {
+		metadata, assignment int // bytes of the member that joins without room
+		earlier              int // bytes of a member that has left before
+		want                 errcode.Code
+	}
+	runRows(t, map[string]row{
+		"small member":      {metadata: 100, assignment: 100},
+		"large metadata":    {metadata: large, want: errcode.LimitExceeded},
+		"large assignment":  {assignment: large, want: errcode.LimitExceeded},
+		"restarting member": {metadata: large, earlier: large},
+	}, func(f *fixture, r row) {
+		member := classicgroup.Identity{ID: "m"}
+		join := func(metadata, assignment int) *errcode.Error {
+			j := classicgroup.Join{FreshID: member.ID, Type: "connect"}
+			j.SessionMS, j.RebalanceMS = 60_000, 60_000
+			j.Protocols = []classicgroup.Protocol{{Name: "p", Metadata: make([]byte, metadata)}}
+			a, err := f.c.JoinKafka(f.Context(), groupName, j)
+			if err == nil {
+				all := map[string][]byte{member.ID: make([]byte, assignment)}
+				a, err = f.c.SyncKafka(f.Context(), groupName, classicgroup.Sync{Identity: member, Generation: a.Generation, Assignments: all})
+			}
+			f.expect("Kafka's code", a.Code, classicgroup.OK)
+			return err
+		}
+		f.create("", "")
+		f.must(join(r.earlier, 0))
+		f.expect("the member is counted", f.c.env.groupBytes.Load() > int64(r.earlier), true)
+		_, err := f.c.LeaveKafka(f.Context(), groupName, []classicgroup.Identity{member})
+		f.must(err)
+		f.setRoom(1)
+		f.expect("outcome", codeOf(join(r.metadata, r.assignment)), r.want)
 	})
 }
