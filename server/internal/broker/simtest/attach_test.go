@@ -266,6 +266,27 @@ func TestDenialsFollowTheSubjectsOfAnAttachedTopic(t *testing.T) {
 	}
 }
 
+func TestAttachedTopicServesNoRecordBeforeItKnowsItsSubject(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		bucket := membucket.New()
+		_, owner := start(t, bucket, 1)
+		expect(t, owner, "TOPIC CREATE t subjects=news.*"+eager, "+OK")
+		upload(t, owner, "t/0", "a", "b")
+		_, b := start(t, bucket, 1)
+		expect(t, b, "TIER ATTACH t", "attached")
+		key := onlyID(t, b) + "/topic.json"
+		fail(bucket, errAway, func(call membucket.Call) bool { return call.Key == key })
+		expect(t, owner, "TOPIC ALTER t subjects=wage.*", "+OK")
+		upload(t, owner, "t/0", "c")
+		<-time.After(2 * settleTime)
+		wantValues(t, b, "t", 0, "a b")
+
+		fail(bucket, errAway, func(membucket.Call) bool { return false })
+		<-time.After(delay)
+		wantValues(t, b, "t", 0, "a b c")
+	})
+}
+
 func TestStreamOfAClusterContinuesOnALoneServer(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		bucket := membucket.New()

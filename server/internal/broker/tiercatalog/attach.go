@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/plugins/objects"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
@@ -187,6 +188,29 @@ func (d *Description) subjectsBeyond(local *setting.Topic) ([]string, error) {
 		subjects = append(subjects, compiled.Pattern())
 	}
 	return subjects, nil
+}
+
+var errSubjectsUnknown = errors.New("new records wait until the attached topic has the new subjects of its owner, to which permissions apply")
+
+// checkSubjectsKnown implements tier.Options.CheckAttached. The owner describes a subject before it uploads its records, and
+// the controller follows the description within followPause.
+func (tg *Tiering) checkSubjectsKnown(ctx context.Context, topicID string) error {
+	t := tg.topics.ByID(topicID)
+	if t == nil || !t.IsAttached() {
+		return nil
+	}
+	source, err := ReadDescription(ctx, tg.bucket, t.Meta.Tier.ID)
+	if errors.Is(err, objects.ErrMissing) { // a deletion leaves only the manifests
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	subjects, err := source.subjectsBeyond(t.Set)
+	if err == nil && !t.Meta.Bridging.Subjects.HasAll(bridging.Copied, subjects) {
+		return errSubjectsUnknown
+	}
+	return err
 }
 
 func (at *Attachments) catchUp(ctx context.Context, t *Served, a *attachment) error {

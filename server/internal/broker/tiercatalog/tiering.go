@@ -52,9 +52,10 @@ func New(o Options) *Tiering {
 	}}
 	tg.bucket = tier.NewBucket(tier.Options{
 		Store: o.Store, Budget: o.Budget, DeleteDelay: o.DeleteDelay, Starts: tg.starts,
-		Owns:     func(ctx context.Context, owner string, fresh bool) error { return tg.owner.Owns(ctx, owner, fresh) },
-		IsFrozen: func(owner string) bool { return tg.owner.IsFrozen(owner) },
-		KeepAll:  o.Cluster.RetentionPaused, Disk: o.Disk, Clock: o.Clock, Logger: o.Logger,
+		Owns:          func(ctx context.Context, owner string, fresh bool) error { return tg.owner.Owns(ctx, owner, fresh) },
+		IsFrozen:      func(owner string) bool { return tg.owner.IsFrozen(owner) },
+		CheckAttached: tg.checkSubjectsKnown,
+		KeepAll:       o.Cluster.RetentionPaused, Disk: o.Disk, Clock: o.Clock, Logger: o.Logger,
 	})
 	tg.owner = NewOwner(OwnerOptions{
 		Bucket: tg.bucket, Metadata: o.Metadata, DeleteDelay: o.DeleteDelay, Cluster: o.ClusterID,

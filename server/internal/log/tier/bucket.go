@@ -31,6 +31,8 @@ type Options struct {
 	Owns func(ctx context.Context, owner string, fresh bool) error
 	// IsFrozen reports, without a request, whether this cluster is known to be only a copy of an owner. It may be nil.
 	IsFrozen func(owner string) bool
+	// CheckAttached returns an error if an attached topic may not serve newly uploaded records yet. It may be nil.
+	CheckAttached func(ctx context.Context, topicID string) error
 	// KeepAll reports whether retention is paused.
 	KeepAll func() bool
 	Starts  Starts // nil: trims fail in a full store

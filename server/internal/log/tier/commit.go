@@ -31,6 +31,9 @@ func (l *Log) Reload(ctx context.Context) error {
 		return err
 	}
 	if l.identity.IsAttached {
+		if err := l.checkAttached(ctx, stored.End); err != nil {
+			return err
+		}
 		l.show(next)
 		return l.follow(ctx, &stored.Manifest)
 	}
@@ -46,6 +49,15 @@ func (l *Log) Reload(ctx context.Context) error {
 		l.bypassShrunk(&stored.Manifest)
 	}
 	return err
+}
+
+// checkAttached calls Options.CheckAttached if a manifest with this end has records that readers do not get yet.
+func (l *Log) checkAttached(ctx context.Context, end record.Offset) error {
+	known := l.Manifest()
+	if l.bucket.opt.CheckAttached == nil || known != nil && end <= known.End {
+		return nil
+	}
+	return l.bucket.opt.CheckAttached(ctx, l.name.TopicID)
 }
 
 func (l *Log) readIfChanged(ctx context.Context) (*Stored, error) {
