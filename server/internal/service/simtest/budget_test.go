@@ -115,3 +115,37 @@ func TestCompressedBatchWithARemovedRecordIsReadWithinASmallBudget(t *testing.T)
 		}
 	})
 }
+
+func TestOnlyKafkaOffsetsWithoutRoomAreRefused(t *testing.T) {
+	const partitions = 64
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{Alone: true, Kafka: true, Config: smallBudget})
+		scenario.Ask(t, c.Brokers[0], fmt.Sprint("TOPIC CREATE t partitions=", partitions), "+OK")
+		k := kafkaAt(t, c, c.Brokers[0])
+		// commit returns the codes of the first and the last partition.
+		commit := func(group, count, metadataBytes int) (first, last int16) {
+			topic := kmsg.OffsetCommitRequestTopic{Topic: "t"}
+			for id := range int32(count) {
+				one := kmsg.OffsetCommitRequestTopicPartition{Partition: id, Metadata: new(strings.Repeat("m", metadataBytes))}
+				topic.Partitions = append(topic.Partitions, one)
+			}
+			r := &kmsg.OffsetCommitRequest{Version: 9, Group: fmt.Sprint("g", group), Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{topic}}
+			all := k.Ask(r).(*kmsg.OffsetCommitResponse).Topics[0].Partitions
+			return all[0].ErrorCode, all[count-1].ErrorCode
+		}
+		const groups = 20 // with all their offsets, they need more than 5 MiB
+		for group := range groups {
+			commit(group, 1, 4096)
+		}
+		var first, last int16
+		for group := range groups {
+			first, last = commit(group, partitions, 4096)
+		}
+		if first != 0 || last != kerr.InvalidCommitOffsetSize.Code {
+			t.Errorf("the known partition gets %d, and a new partition %d", first, last)
+		}
+		if code, _ := commit(groups, 1, 0); code != kerr.GroupMaxSizeReached.Code {
+			t.Errorf("a new group gets %d", code)
+		}
+	})
+}

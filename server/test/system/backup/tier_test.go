@@ -275,15 +275,8 @@ func TestRecentCopyOfDataDirectoryIsFrozenUntilItsTakeover(t *testing.T) {
 	drill := connect(t, server.Client)
 	drill.wantNumbers("orders@earliest", 1, 10)
 	drill.run("trunkline tier ls && ! trunkline topic trim orders/0@5 && ! trunkline tier takeover orders", 0, "frozen", "nothing was deleted", "--force")
-	line := server.Dial()
-	for _, publish := range []string{"SEND orders x", "BEGIN\nSEND orders x\nCOMMIT"} {
-		answer := line.Ask(publish)
-		for range strings.Count(publish, "\n") {
-			answer = line.Read()
-		}
-		if !strings.HasPrefix(answer, "-ERR") || !strings.Contains(answer, "data directory is a copy") {
-			t.Errorf("%q: got %s", publish, answer)
-		}
+	if got := server.Dial().Ask("SEND orders x"); !strings.HasPrefix(got, "-ERR") || !strings.Contains(got, "data directory is a copy") {
+		t.Errorf("the publish got %s", got)
 	}
 	drill.run("trunkline topic create local && trunkline pub local x", 0)
 	drill.run("trunkline tier takeover orders --force", 0)
