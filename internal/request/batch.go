@@ -72,7 +72,14 @@ func (rules BatchRules) Check(ctx context.Context, b []byte) (int32, *errcode.Er
 			return 0, badBatch(at, err)
 		}
 		batch := record.Batch(b[at : at+size])
-		if err := rules.checkBatch(ctx, batch); err != nil {
+		if err := checkHeader(batch); err != nil {
+			return 0, badBatch(at, err)
+		}
+		n += int64(batch.LastDelta()) + 1
+		if n > max(64*int64(len(b)), unpackedMax)/recordBytesMin {
+			return 0, badBatch(at, fmt.Errorf("%d records are more than its bytes can hold", n))
+		}
+		if err := rules.checkContents(ctx, batch); err != nil {
 			return 0, badBatch(at, err)
 		}
 		if batch.Epoch() == record.KeepOffsets { // only RESTORE may ask for that
@@ -84,10 +91,6 @@ func (rules BatchRules) Check(ctx context.Context, b []byte) (int32, *errcode.Er
 		}
 		if err := sequence.Validate(batch, size == len(b)); err != nil {
 			return 0, err
-		}
-		n += int64(batch.LastDelta()) + 1
-		if n > max(64*int64(len(b)), unpackedMax)/recordBytesMin {
-			return 0, badBatch(at, fmt.Errorf("%d records are more than its bytes can hold", n))
 		}
 		at += size
 	}
@@ -109,14 +112,20 @@ func badBatch(at int, err error) *errcode.Error {
 		"send Kafka record batches of magic 2")
 }
 
-func (rules BatchRules) checkBatch(ctx context.Context, b record.Batch) (err error) {
+// checkHeader does not read the records.
+func checkHeader(b record.Batch) error {
 	if err := b.Check(); err != nil {
 		return err
 	}
+	if b.Count() < 1 || b.Count() != b.LastDelta()+1 {
+		return fmt.Errorf("%d records with a last offset delta of %d", b.Count(), b.LastDelta())
+	}
+	return nil
+}
+
+func (rules BatchRules) checkContents(ctx context.Context, b record.Batch) (err error) {
 	needsRecords := rules.Record != nil || b.MaxTimestamp() < 0
 	switch {
-	case b.Count() < 1 || b.Count() != b.LastDelta()+1:
-		return fmt.Errorf("%d records with a last offset delta of %d", b.Count(), b.LastDelta())
 	case b.Codec() == record.CodecNone && !needsRecords && b.IsUsual():
 		return nil
 	case b.Codec() == record.CodecNone:

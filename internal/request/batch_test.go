@@ -18,10 +18,10 @@ func TestCheckBatchSetsAMissingMaxTimestamp(t *testing.T) {
 	}
 	b := builder.Finish(0, 0)
 	b.SetMaxTimestamp(-1)
-	if err := (BatchRules{}).checkBatch(t.Context(), b); err != nil || b.MaxTimestamp() != 3000 {
+	if err := (BatchRules{}).checkContents(t.Context(), b); err != nil || b.MaxTimestamp() != 3000 {
 		t.Errorf("largest timestamp %d: %v", b.MaxTimestamp(), err)
 	}
-	if n := testing.AllocsPerRun(10, func() { _ = (BatchRules{}).checkBatch(t.Context(), b) }); n > 0 {
+	if n := testing.AllocsPerRun(10, func() { _ = (BatchRules{}).checkContents(t.Context(), b) }); n > 0 {
 		t.Errorf("%v allocations for a batch that has it", n)
 	}
 }
