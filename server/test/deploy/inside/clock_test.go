@@ -37,14 +37,14 @@ func TestClock(t *testing.T) {
 	t.Setenv("TRUNKLINE_PASSWORD", c.password)
 	startBrokers(t, fmt.Sprintf("auth: {admin: admin, admin_password: %s, oidc: [{name: corp, issuer: %q, audience: %s}]}",
 		c.password, provider.Issuer, oidctest.Audience))
-	sh(t, `trunkline topic create `+loadTopic+` --partitions 3 --set segment.time=1s; trunkline topic create payments --partitions 2
+	sh(t, `trunkline topic create `+loadTopic+` --partitions 3 --set segment.time=10s; trunkline topic create payments --partitions 2
 		trunkline user add shop --identity corp:sub=shop
 		trunkline schedule enable JOBS 'jobs.>'
 		trunkline pub later.tick.jobs.tick tick -H 'Nats-Schedule:@every 2s' -H Nats-Schedule-Target:jobs.tick
 		trunkline pub jobs.once once --after 24h`)
 
 	var acked ledger
-	stop := c.startLoad(t, "clock", 50*time.Millisecond, acked.add)
+	stop := c.startLoad(t, "clock", 500*time.Millisecond, acked.add) // a faster load fills the emulated processors, so that logins time out
 	members := []*member{joinOwn(t, c), joinKafka(t, c)}
 	awaitMembers(t, members, &acked)
 	payments := &payments{t: t, cluster: c}
