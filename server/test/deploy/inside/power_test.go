@@ -52,6 +52,9 @@ func TestPower(t *testing.T) {
 		startDocker(t, *boot == 0)
 		sh(t, "sync")
 		startVoters(t)
+		for i := range 3 { // a healthy container may still have partitions without a leader
+			awaitSuccess(t, fmt.Sprintf("curl -sS --fail-with-body '127.0.0.1:%d/readyz?caught_up=true'", 8766+10*i))
+		}
 	} else {
 		if *boot == 0 {
 			sh(t, "mkfs -t "+*filesystem+" -q /dev/vdc")
