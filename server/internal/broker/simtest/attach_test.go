@@ -212,7 +212,7 @@ func TestTieringNeedsPermissionsOnTheTopic(t *testing.T) {
 
 func TestDenialsFollowTheSubjectsOfAnAttachedTopic(t *testing.T) {
 	for name, row := range map[string]struct {
-		subjects      string   // of the owner's topic at first
+		subjects      string   // the subjects with which the owner creates its topic
 		before, after []string // the owner's requests before and after the attachment
 		isDenied      bool
 	}{
