@@ -4,15 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 )
 
 // The groups of a coordinator partition may together have the size of the memory budget. They are not among its shares,
@@ -30,9 +26,6 @@ const (
 
 // classicIncludedBytes is the part of groupBytes that is for the members of a classic Kafka group.
 const classicIncludedBytes = 4 << 10
-
-// roomRetry is the pause before a group checks again whether its new partitions fit.
-const roomRetry = 5 * time.Second
 
 // ErrNoRoom is the cause of a refusal because there is no memory for a group or for its growth.
 var ErrNoRoom = errors.New("there is no room for more groups")
@@ -187,105 +180,4 @@ func (g *groupCore) checkPositionsFitLocked(all []group.StoredPosition) *errcode
 
 func (g *groupCore) errPositionsRefused() *errcode.Error {
 	return g.env.errNoRoom("the new offsets of group " + g.meta.Name + " do not fit")
-}
-
-// recountLocked counts the memory of the members and their assignments.
-func (k *classicMembers) recountLocked() {
-	metadata, assignments := k.state.Bytes()
-	k.group.room.classic = max(k.group.room.classic, int64(metadata+assignments+ownerBytes*len(k.owners)))
-	k.group.recountLocked()
-}
-
-// checkJoinFitsLocked returns an error if there is no room for a member's subscription.
-func (k *classicMembers) checkJoinFitsLocked(j *classicgroup.Join) *errcode.Error {
-	_, assignments := k.state.Bytes()
-	return k.checkFitsLocked(k.state.MetadataBytesWith(j) + assignments + ownerBytes*len(k.owners))
-}
-
-// checkAssignmentsFitLocked returns an error if there is no room for the assignments of a leader.
-func (k *classicMembers) checkAssignmentsFitLocked(all map[string][]byte) *errcode.Error {
-	if len(all) == 0 {
-		return nil
-	}
-	bytes, _ := k.state.Bytes()
-	for _, assignment := range all {
-		bytes += len(assignment)
-		if k.state.Head().Type == classicgroup.Consumer {
-			bytes += ownerBytes * len(classicgroup.Assigned(assignment))
-		}
-	}
-	return k.checkFitsLocked(bytes)
-}
-
-func (k *classicMembers) checkFitsLocked(bytes int) *errcode.Error {
-	g := k.group
-	growth := int64(bytes) - max(g.room.classic, classicIncludedBytes)
-	if growth <= 0 || g.env.groupBytes.Load()+growth <= g.env.limitWithReserve() {
-		return nil
-	}
-	return g.env.errNoRoom("the members of group " + g.meta.Name + " do not fit")
-}
-
-// admitTopicLocked returns how many partitions of a topic the group reads. If the new ones do not fit, these are only the
-// partitions that the group has already. Otherwise it adds the new ones to size.
-func (ts *topicSet) admitTopicLocked(t *broker.Topic, size *group.Size) (partitions int) {
-	g := ts.group
-	grown := *size
-	for id := range partition.ID(t.Meta.Partitions) {
-		if at := (group.Partition{Topic: t.Meta.Name, ID: id}); g.state.Holds(at) || ts.undecided[at] {
-			partitions = int(id) + 1
-		}
-	}
-	added := int(t.Meta.Partitions) - partitions
-	if added == 0 {
-		return partitions
-	}
-	grown.Positions += added
-	grown.Partitions += added
-	refused := g.growLocked(grown)
-	if refused == 0 {
-		*size = grown
-		return int(t.Meta.Partitions)
-	}
-	if g.room.awaited == 0 || refused < g.room.awaited {
-		g.room.awaited = refused
-	}
-	g.room.refusal = g.env.errNoRoom(fmt.Sprintf("group %s waits to read %d partitions of topic %s", g.meta.Name, added, t.Meta.Name))
-	g.scheduleLocked(0)
-	return partitions
-}
-
-// awaitRoomLocked reports that partitions did not fit, and has the group look at its topics again when some do.
-func (g *Group) awaitRoomLocked() {
-	if g.room.awaited == 0 {
-		return
-	}
-	if fault := g.room.refusal; fault != nil {
-		g.room.refusal = nil
-		g.env.log.Warn("consumer group waits for memory", "group", g.meta.Name, "err", fault)
-		for _, m := range g.native.members {
-			if m != nil {
-				m.Report(g.meta.Name, fault)
-			}
-		}
-	}
-	if g.env.groupBytes.Load()+g.room.awaited <= g.env.limitWithReserve() {
-		g.topics.stale = true
-	}
-	g.scheduleLocked(roomRetry)
-}
-
-// awaitedLocked returns the first offset of each partition that did not fit, so that the group's lag includes them.
-func (g *Group) awaitedLocked() (all []group.StoredPosition) {
-	for _, t := range g.env.topics.All() {
-		if !g.topics.readsLocked(t.Meta.Name) {
-			continue
-		}
-		for id := range partition.ID(t.Meta.Partitions) {
-			if at := (group.Partition{Topic: t.Meta.Name, ID: id}); !g.state.Holds(at) && !g.topics.undecided[at] {
-				all = append(all, group.StoredPosition{Position: group.Position{Partition: at}, TopicID: t.Meta.ID})
-			}
-		}
-	}
-	return all
 }
