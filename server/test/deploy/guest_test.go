@@ -27,8 +27,9 @@ const bootTimeMax = 2 * time.Hour
 
 // guest is a machine whose disks outlast its boots. Its disk /dev/vdc is empty at first.
 type guest struct {
-	t   *testing.T
-	dir string // has the disks that the guest can write
+	t       *testing.T
+	dir     string // has the disks that the guest can write
+	options string // additional options of the kernel
 }
 
 func newGuest(t *testing.T) *guest {
@@ -54,7 +55,7 @@ func (g *guest) command(ctx context.Context) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "qemu-system-x86_64", "-nodefaults", "-display", "none", "-no-reboot", "-nic", "none",
 		"-accel", "tcg,thread=multi", "-cpu", "Westmere", "-smp", "2", "-m", "10G",
 		"-kernel", filepath.Join(*disks, "kernel"), "-initrd", filepath.Join(*disks, "initrd"),
-		"-append", "root=/dev/vda rw console=ttyS0 quiet panic=1 mitigations=off", "-serial", "file:console.log",
+		"-append", "root=/dev/vda rw console=ttyS0 quiet panic=1 mitigations=off "+g.options, "-serial", "file:console.log",
 		"-drive", "if=virtio,file=root.qcow2",
 		"-drive", "if=virtio,format=raw,readonly=on,file="+filepath.Join(*disks, "project.img"),
 		"-drive", "if=virtio,file=data.qcow2",
@@ -128,10 +129,18 @@ func must(t *testing.T, err error) {
 	}
 }
 
+// slowClock makes the guest's clock run at about half speed. The kernel gets twice the usual frequency of the processor's
+// counter, and no other clock to check it against. Otherwise the heartbeats of four brokers and of Kubernetes need more CPU
+// time than the guest has.
+const slowClock = "tsc_early_khz=5000000 tsc=reliable pmtmr=0"
+
 func TestGuest(t *testing.T) {
 	for _, name := range []string{"Systemd", "Docker", "Clock", "Kubernetes"} {
 		t.Run(name, func(t *testing.T) {
 			g := newGuest(t)
+			if name == "Kubernetes" {
+				g.options = slowClock
+			}
 			g.run("Test"+name, "", g.show)
 		})
 	}

@@ -50,14 +50,26 @@ func TestKubernetes(t *testing.T) {
 }
 
 func (r *release) install() {
-	// The guest is the only node, and so slow that brokers lose sessions of the default length.
+	// The guest is the only node, and so slow that brokers lose sessions of the default length. Threads that look for
+	// work would take its processors from the others.
 	changes := strings.NewReplacer("spread: required", "spread: preferred", "config:\n", "config:\n  cluster: {session: 30s}\n")
-	writeFile(r.t, "values.yaml", changes.Replace(r.guide.file("values.yaml")))
+	writeFile(r.t, "values.yaml", changes.Replace(r.guide.file("values.yaml"))+"extraEnv: [{name: GOMAXPROCS, value: \"1\"}]\n")
 	r.guide.play("helm install")
+	r.reserveCPU("mq")
 	r.awaitPods(3)
 	r.cluster = cluster{url: "trunkline.mq.svc:8765", kafka: "trunkline.mq.svc:9092"}
 	r.cluster.password = sh(r.t, "kubectl -n mq get secret trunkline -o jsonpath='{.data.admin-password}' | base64 -d")
 	sh(r.t, inPod+"trunkline topic create "+loadTopic+" --partitions 4")
+}
+
+// reserveCPU gives a share of the busy node to the pods of a namespace that request none. They would hardly run otherwise.
+func (r *release) reserveCPU(namespace string) {
+	sh(r.t, "kubectl -n "+namespace+` create -f - <<END
+apiVersion: v1
+kind: LimitRange
+metadata: {name: cpu}
+spec: {limits: [{type: Container, defaultRequest: {cpu: 400m}}]}
+END`)
 }
 
 // awaitPods waits until the brokers are ready with the latest values, and healthy. Nothing may have restarted a container.
@@ -106,6 +118,7 @@ func (r *release) logInWithProjectedToken() {
 	sso := openGuide(r.t, "sso.md")
 	sso.play(inPod + "trunkline user add orders")
 	sh(r.t, inPod+"trunkline topic create orders; kubectl create namespace shop")
+	r.reserveCPU("shop")
 	const application = `image: example.com/trunkline:1
       command: [trunkline, pub, orders, from a pod, -s, "trunkline.mq.svc:8765", --token-file, /var/run/trunkline/token]`
 	pod := strings.Replace(sso.file("pod.yaml"), "image: your-application", application, 1)
