@@ -120,7 +120,7 @@ be restored, so the directory grows until you delete them with --keep.`,
 	cmd.Flags().BoolVar(&b.verify, "verify", false, "also check the files that this run reuses from earlier runs, and copy corrupt files again")
 	cmd.Flags().BoolVar(&b.skipsInactive, "skip-inactive", false,
 		"succeed although a standby's kept copies and the topics of an incomplete restore are left out")
-	cmd.Flags().BoolVar(&b.allowsSplit, "allow-split", false, "back up a standby although it may have copied only a part of a transaction")
+	cmd.Flags().BoolVar(&b.allowsSplit, "allow-split", false, "back up a standby although it may "+splitRisk)
 	b.declareWait(cmd)
 	return cmd
 }

@@ -14,11 +14,20 @@ import (
 // copiesPause is the time between two requests for the state of a standby's copies.
 const copiesPause = 200 * time.Millisecond
 
-// advanceToWholeCut is advanceToCut, also for a standby. A standby copies each partition by itself, so its transactions are
-// certainly whole only while it has everything of its primary. One check before the cut shows that the groups have the
-// offsets of all copied transactions. Another check after the cut shows that the primary has no further records.
+const splitRisk = "lack a part of a transaction, or the results of a finished job"
+
+// copiesMaySplit reports whether a standby may have a part of a transaction, or lack both a job and its results.
+func copiesMaySplit(now backup.Topics) bool {
+	return slices.ContainsFunc(now.Topics, func(t backup.Topic) bool {
+		return (t.UsesTransactions() || t.IsQueue()) && slices.Contains(now.Copies, t.Name)
+	})
+}
+
+// advanceToWholeCut is advanceToCut, also for a standby. A standby copies each partition by itself, so its transactions and
+// results are certainly whole only while it has everything of its primary. One check before the cut shows that the groups
+// have the offsets of all copied transactions. Another check after the cut shows that the primary has no further records.
 func (b *backingUp) advanceToWholeCut(ctx context.Context, r *run, now backup.Topics) error {
-	if b.allowsSplit || !slices.ContainsFunc(now.Topics, func(t backup.Topic) bool { return t.UsesTransactions() && slices.Contains(now.Copies, t.Name) }) {
+	if b.allowsSplit || !copiesMaySplit(now) {
 		return b.advanceToCut(ctx, r, now)
 	}
 	deadline := time.Now().Add(b.wait)
@@ -59,7 +68,7 @@ func (b *backingUp) awaitCopies(ctx context.Context, deadline time.Time) (backup
 			return copies, b.errMaySplit(copies.Pending)
 		}
 		if waited >= 2*stableQuiet {
-			b.warn(errors.New("the standby's copies may have a part of a transaction"))
+			b.warn(errors.New("the standby may still " + splitRisk))
 		}
 		if err := backoff.Sleep(ctx, copiesPause); err != nil {
 			return copies, err
@@ -79,6 +88,6 @@ func (r *run) hasEnds(copies backup.PrimaryCheck) bool {
 }
 
 func (b *backingUp) errMaySplit(reason string) error {
-	return fmt.Errorf("no run is stored, because after %s this standby may still have only a part of a transaction: %s; "+
-		"back up the primary, raise --wait, or accept this with --allow-split", b.wait, reason)
+	return fmt.Errorf("no run is stored, because after %s this standby may still %s: %s; "+
+		"back up the primary, raise --wait, or accept this with --allow-split", b.wait, splitRisk, reason)
 }

@@ -42,7 +42,7 @@ type Cut struct {
 
 // PrimaryCheck is the result of BACKUP COPIES. It describes the last check of a standby's primary.
 type PrimaryCheck struct {
-	// Pending says why the copies with transactions may lack something. With it, the other fields do not count.
+	// Pending says why the copies that may have transactions or results lack something. With it, the other fields do not count.
 	Pending        string  `json:"pending,omitempty"`
 	CheckedSeconds float64 `json:"checked_seconds"` // since the check began
 	// Ends has the ends that these copies share with the primary, by topic id and partition.

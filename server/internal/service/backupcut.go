@@ -1,6 +1,7 @@
 package service
 
 import (
+	"maps"
 	"cmp"
 	"context"
 	"fmt"
@@ -46,17 +47,17 @@ func (a backupAdmin) cut(ctx context.Context) (cut backup.Cut, fault *errcode.Er
 
 // copies answers BACKUP COPIES. Like a promotion, it makes the mirrors confirm their next checks.
 func (a backupAdmin) copies(ctx context.Context) backup.PrimaryCheck {
-	var mirrors []string
+	hasQueue := make(map[string]bool) // for each mirror with transactions or a queue
 	for _, t := range a.broker.Topics().All() {
-		if t.IsStandbyCopy() && t.UsesTransactions() && !slices.Contains(mirrors, t.Meta.Mirror.Mirror) {
-			mirrors = append(mirrors, t.Meta.Mirror.Mirror)
+		if name := t.Meta.Mirror.Mirror; t.IsStandbyCopy() && (t.UsesTransactions() || t.Meta.IsQueue()) {
+			hasQueue[name] = hasQueue[name] || t.Meta.IsQueue()
 		}
 	}
 	result := backup.PrimaryCheck{Ends: make(map[string][]record.Offset)}
-	for _, name := range mirrors {
+	for _, name := range slices.Sorted(maps.Keys(hasQueue)) {
 		for _, m := range a.svc.describeMirrors(ctx, mirrorArgs{Promoted: name}) {
 			if m.Name == name {
-				result.Pending = cmp.Or(result.Pending, a.addCopies(&m, result.Ends))
+				result.Pending = cmp.Or(result.Pending, a.addCopies(&m, hasQueue[name], result.Ends))
 				result.CheckedSeconds = max(result.CheckedSeconds, m.CheckedSeconds)
 			}
 		}
@@ -64,8 +65,9 @@ func (a backupAdmin) copies(ctx context.Context) backup.PrimaryCheck {
 	return result
 }
 
-// addCopies adds the ends of a mirror's copies with transactions, or returns why these copies may lack something.
-func (a backupAdmin) addCopies(m *answer.Mirror, ends map[string][]record.Offset) (pending string) {
+// addCopies adds the ends of a mirror's copies with transactions, or returns why these copies may lack something. With a
+// queue, all copies count, because each may have the results of its jobs.
+func (a backupAdmin) addCopies(m *answer.Mirror, hasQueue bool, ends map[string][]record.Offset) (pending string) {
 	if m.Error != "" {
 		return m.Error
 	}
@@ -75,9 +77,9 @@ func (a backupAdmin) addCopies(m *answer.Mirror, ends map[string][]record.Offset
 	for _, d := range m.Topics {
 		t := a.broker.Topics().Lookup([]byte(d.Name))
 		switch {
-		case t == nil: // the primary's topic may have the rest of a transaction
+		case t == nil: // the primary's topic may have the rest of a transaction, or results
 			return fmt.Sprintf("topic %s has no copy yet", d.Name)
-		case !t.IsStandbyCopy() || !t.UsesTransactions():
+		case !t.IsStandbyCopy() || !hasQueue && !t.UsesTransactions():
 		case d.State != answer.MirrorSynced || d.Pending != "":
 			return fmt.Sprintf("topic %s: %s", d.Name, cmp.Or(d.Error, d.Pending, d.State))
 		default:

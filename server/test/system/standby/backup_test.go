@@ -4,8 +4,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 func TestBackupOfAStandbySplitsNoTransaction(t *testing.T) {
@@ -45,4 +48,27 @@ func TestBackupOfAStandbyWithoutTransactionsNeedsNoPrimary(t *testing.T) {
 	p.awaitSameRecords("plain")
 	p.primary.Kill()
 	p.run("trunkline backup saved", "as run 1")
+}
+
+func TestBackupOfAStandbyHasEachJobOrItsResults(t *testing.T) {
+	p := start(t)
+	js, queue := scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "Q", Subjects: []string{"q"}, Retention: jetstream.WorkQueuePolicy})
+	worker := scenario.CreateConsumer(t, queue, jetstream.ConsumerConfig{Durable: "w"})
+	p.atPrimary("trunkline topic create results && trunkline topic create dropped")
+	p.copyCluster()
+	scenario.Publish(t, js, "q", "job")
+	p.awaitSameRecords("Q")
+	p.atPrimary("trunkline pub results done && trunkline topic rm dropped --yes")
+	scenario.Must(t, scenario.PullOne(t, worker).DoubleAck(t.Context()))
+
+	p.run("trunkline backup saved --skip-inactive", "as run 1")
+	restored := " -s " + harness.Start(t).Client
+	p.run("trunkline restore saved" + restored)
+	p.run("trunkline sub results@earliest --exit"+restored, "done")
+
+	p.primary.Kill()
+	if out, code := p.try("trunkline backup saved --skip-inactive --wait 3s"); code != "1" || !strings.Contains(out, "the results of a finished job") {
+		t.Fatalf("the backup without a primary exits with %s:\n%s", code, out)
+	}
+	p.run("trunkline backup saved --skip-inactive --allow-split", "as run 2")
 }
