@@ -6,8 +6,8 @@
 include $(addprefix mk/,go.mk tools.mk tests.mk lint.mk dist.mk deploy.mk proto.mk chaos.mk bench.mk)
 
 build: ## build bin/trunkline-server and bin/trunkline; DEBUG=1 adds debug information
-	$(GO_BUILD) -o bin/trunkline-server ./server
-	$(GO_BUILD) -o bin/trunkline ./clients/cli
+	$(GO_BUILD) -o bin/trunkline-server ./server/trunkline-server
+	$(GO_BUILD) -o bin/trunkline ./clients/trunkline
 
 run: build ## build and start a server; ARGS='--data DIR' passes flags to it
 	exec bin/trunkline-server $(ARGS)

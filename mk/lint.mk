@@ -12,7 +12,7 @@ lint-go: go-tools ## check formatting, go vet, staticcheck and the house rules
 lint-macos: export GOOS := darwin
 lint-macos: export GOARCH := arm64
 lint-macos: ## run go vet for macOS on the programs and the first tier of tests
-	$(TOOL_GC) $(GO) vet ./server ./clients/cli $(FIRST_TIER)
+	$(TOOL_GC) $(GO) vet ./server/trunkline-server ./clients/trunkline $(FIRST_TIER)
 
 # example prints the block of a guide that has the kind and the name $(1), without the indentation of its step.
 example = awk -v title="$(1)" '/^ *```/ { at = index($$0, "`"); shown = substr($$0, at + 3) == title; next } \

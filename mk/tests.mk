@@ -44,8 +44,8 @@ endif
 # programs are linked and hashed faster. Without -buildvcs=false, a tag would become their version, and trunkline plugin new
 # would require a release that is not published yet.
 define programs
-$(TOOL_GC) $(GO) build $(2) -buildvcs=false -ldflags '-s -X main.version=dev' -o $(1)/trunkline-server ./server
-$(TOOL_GC) $(GO) build $(2) -buildvcs=false -ldflags '-s -X main.version=dev' -o $(1)/trunkline ./clients/cli
+$(TOOL_GC) $(GO) build $(2) -buildvcs=false -ldflags '-s -X main.version=dev' -o $(1)/trunkline-server ./server/trunkline-server
+$(TOOL_GC) $(GO) build $(2) -buildvcs=false -ldflags '-s -X main.version=dev' -o $(1)/trunkline ./clients/trunkline
 endef
 
 # go-test runs go test with the programs in $(1) and the arguments $(2). make lint runs go vet.

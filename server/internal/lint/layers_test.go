@@ -170,7 +170,6 @@ var layers = map[string][]string{
 	"clients/examples/queue":       {},
 	"clients/examples/transaction": {"clients/go"},
 	"clients/trunkline":            {"clients/cli/program"},
-	"clients/cli":                  {"clients/cli/program"},
 	"clients/cli/program":          {"protocol", "clients/go", "clients/cli", "clients/internal"},
 	"clients/cli/bulk":             {"protocol", "clients/go"},
 	"clients/cli/backupcmd":        {"protocol", "clients/go", "clients/cli/platform", "clients/cli/internal/shell"},
@@ -224,7 +223,6 @@ var layers = map[string][]string{
 	"packaging/internal/image":   {},
 	"packaging/internal/notices": {},
 
-	"server":                     {"server/internal/program"},
 	"server/trunkline-server":    {"server/internal/program"},
 	"server/test/harness":        {"clients", "plugins/metadata/zookeeper/zookeepertest", "protocol"},
 	"server/test/harness/kafkad": {"server/test/harness"},

@@ -1,9 +1,0 @@
-// Command cli is the command line client, trunkline, under the name of its directory.
-package main
-
-import "github.com/trunkline-mq/trunkline/clients/cli/program"
-
-// version may be set by the linker, with -X main.version=v1.2.3.
-var version string
-
-func main() { program.Main(version) }
