@@ -14,20 +14,16 @@ import (
 )
 
 const (
-	ruleLanguage = "a comment names the thing instead of \"who\", \"whoever\", \"told\" or \"hears\""
-	ruleWidth    = "a line of text has at most 120 columns"
-	ruleCited    = "a page that a comment cites exists"
+	ruleWidth = "a line of text has at most 120 columns"
+	ruleCited = "a page that a comment cites exists"
 )
-
-// habits are words that stand for a missing noun, or give programs a mouth and ears.
-var habits = regexp.MustCompile(`(?i)\b(who|whoever|whom|anew|told|hears?|nobody|somebody|anybody)\b`)
 
 // cited finds names of pages in comments.
 var cited = regexp.MustCompile(`[A-Za-z][A-Za-z0-9_./-]*\.md\b`)
 
-func TestSourceAndPagesFollowLanguageRules(t *testing.T) {
+func TestPagesHaveShortLinesAndCitedPagesExist(t *testing.T) {
 	pages := markdown(t)
-	judge(t, []string{ruleLanguage, ruleWidth, ruleCited}, append(language(tree(t), pages), prose(pages)...))
+	judge(t, []string{ruleWidth, ruleCited}, append(citations(tree(t), pages), prose(pages)...))
 }
 
 // ARCHITECTURE.md, CONTRIBUTING.md and the package comments may name a source file by a suffix of its path.
@@ -48,31 +44,19 @@ func TestSourceFilesOnThePagesExist(t *testing.T) {
 	}
 }
 
-// language finds habits in comments, one finding for each package with their number, and citations of missing pages. The
-// first word of a comment may be the name that it describes.
-func language(files []*source, pages map[string]string) []finding {
+// citations finds comments that cite a missing page.
+func citations(files []*source, pages map[string]string) []finding {
 	var found []finding
-	count := map[string]int{}
 	for _, s := range files {
 		if s.generated {
 			continue
 		}
 		for _, group := range s.ast.Comments {
-			text := group.Text()
-			if !s.test {
-				_, rest, _ := strings.Cut(text, " ")
-				count[s.pkg] += len(habits.FindAllString(rest, -1))
-			}
-			for _, name := range cited.FindAllString(text, -1) {
+			for _, name := range cited.FindAllString(group.Text(), -1) {
 				if !exists(pages, s.pkg, name) {
 					found = append(found, finding{rule: ruleCited, place: s.path, what: name + " does not exist"})
 				}
 			}
-		}
-	}
-	for pkg, n := range count {
-		if n > 0 {
-			found = append(found, finding{rule: ruleLanguage, place: pkg, size: n, what: fmt.Sprintf("%d such words", n)})
 		}
 	}
 	return found

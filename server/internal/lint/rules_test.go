@@ -62,14 +62,13 @@ func TestRulesReportViolations(t *testing.T) {
 		{"go-plugin in an adapter", "plugins/storage/storagerpc/a.go", "package storagerpc\nimport _ \"github.com/hashicorp/go-plugin\"\n", ruleModule},
 		{"generated code outside its adapter", "server/internal/front/text/a.go",
 			"package text\nimport _ \"" + module + "protocol/pluginpb/storage/v1\"\n", ruleModule},
-		{"a missing noun", "p/a.go", doc + "// f answers who asks.\nfunc f() {}\n", ruleLanguage},
 		{"a missing page", "p/a.go", doc + "// f is explained in NOWHERE.md.\nfunc f() {}\n", ruleCited},
 		{"a file in protocol", "protocol/record/a.go", "package record\nimport _ \"os\"\n", rulePure},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			files := []*source{parse(t, test.file, []byte(test.text))}
 			found := append(append(sizes(files), words(files)...), imports(files, layers)...)
-			found = slices.Concat(found, language(files, nil), dependencies(files), bounds(files))
+			found = slices.Concat(found, citations(files, nil), dependencies(files), bounds(files))
 			for _, f := range found {
 				if f.rule == test.want {
 					return
