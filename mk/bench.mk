@@ -26,7 +26,7 @@ bench-headline: ## measure the headline loads for up to 90 minutes, and rewrite 
 		-rows '$(ROWS)' -round $(ROUND) -limit $(LIMIT) -results '$(abspath $(RESULTS))' \
 		-readme '$(CURDIR)/README.md' -page '$(CURDIR)/docs/reference/benchmarks.md'
 
-# ROWS=2,13,18a selects rows, and leaves the page as it is. ROUNDS and ROUND are the number and length of the rounds.
+# ROWS=2,13,18a selects rows, whose results are only printed. ROUNDS and ROUND are the number and length of the rounds.
 # OTHER is a folder with another build, which takes turns too. PEERS=false leaves out Kafka and JetStream, and
 # BARE=false the bare server. EQUAL=13,14 chooses the rows that also run at equal durability.
 # RESULTS is a file that keeps the finished rows, so that a second run measures only the missing rows.
@@ -34,8 +34,8 @@ bench-peers: BARE := true
 bench-peers: ROUNDS := 3
 bench-peers: PEERS := true
 bench-peers: ROUND := 2s
-bench-peers: ## measure many more loads in short rounds, and rewrite their part of docs/reference/benchmarks.md; as root on Debian it installs what it needs
+bench-peers: ## measure many more loads in short rounds, and write the results to bin/peers.md; as root on Debian it installs what it needs
 	$(call apt-install,$(BENCH_PACKAGES))
 	$(GO) test -run '^$$' -bench 'Peers$$' -benchtime 1x -timeout 0 ./server/test/bench \
 		-rows '$(ROWS)' -rounds $(ROUNDS) -round $(ROUND) -peers=$(PEERS) -bare=$(BARE) -other '$(abspath $(OTHER))' \
-		-results '$(abspath $(RESULTS))' $(if $(EQUAL),-equal '$(EQUAL)') -page '$(CURDIR)/docs/reference/benchmarks.md'
+		-results '$(abspath $(RESULTS))' $(if $(EQUAL),-equal '$(EQUAL)') -page '$(CURDIR)/bin/peers.md'

@@ -32,7 +32,7 @@ func newComparison(b *testing.B, rounds, flags string, chosen []row) comparison 
 	return comparison{drivers: newDrivers(b), saved: saved}
 }
 
-// BenchmarkPeers is make bench-peers. docs/reference/benchmarks.md describes the method.
+// BenchmarkPeers is make bench-peers. README.md describes the method.
 func BenchmarkPeers(b *testing.B) {
 	describe()
 	chosen := selectRows(*rowList)
@@ -63,7 +63,6 @@ func BenchmarkPeers(b *testing.B) {
 	isFullRun := *rowList == "" && *withPeers && *withBare
 	if *pagePath != "" && isFullRun && len(results) > 0 {
 		must(b, writePage(*pagePath, description, results))
-		must(b, replaceGenerated("README.md", peersTarget, goals(results)))
 	}
 }
 
