@@ -402,7 +402,7 @@ func TestHeadlineRunReplacesOnlyItsOwnResults(t *testing.T) {
 	readme, err := results.readme(buildinfo.Version(""))
 	must(t, err)
 	for _, c := range []struct{ source, text, want string }{
-		{"README.md", readme, "| Both with their defaults | 9 (2.0) | 0 | 3 (0.5) |"},
+		{"README.md", readme, "3 servers, median | JetStream | **0.5** | "},
 		{"docs/reference/benchmarks.md", results.details(), "| Both with their defaults | 8.00 ms | 4.00 ms | **0.5** | 0.50 (0.50 to 0.50) | 3 | 4 |"},
 	} {
 		old, err := os.ReadFile(filepath.Join("../../..", c.source))

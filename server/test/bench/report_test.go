@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -19,7 +18,7 @@ const (
 	onCloudDisk  column = "Both with fsync, on a cloud disk"
 )
 
-var headlineColumns = []column{withoutFsync, withFsync, withDefaults, onCloudDisk}
+var headlineColumns = []column{withDefaults, withoutFsync, withFsync, onCloudDisk}
 
 // finding is the result of a headline load in one column.
 type finding struct {
@@ -43,13 +42,14 @@ func (r report) readme(release string) (string, error) {
 	if len(r.missing) > 0 {
 		return "", fmt.Errorf("the loads %s have no result", strings.Join(r.missing, ","))
 	}
-	intro := "The table counts the loads in which Trunkline " + release + " is faster or slower than Kafka or nats-server, with its\n" +
-		"speed divided by theirs. By default, they do not wait for fsync. All processes share one small machine.\n"
-	notes := "A load is level if the 95 % confidence interval of its ratio includes 1.\n"
+	intro := "Each figure is the speed of Trunkline " + release + " divided by that of the other system, so 2.0 means twice the rate or\n" +
+		"half the latency. By default, only Trunkline waits for fsync. All processes share one small machine.\n"
+	notes := "Trunkline is slower where the figure is bold. \"Level\" means that the 95 % confidence interval includes 1, and a range\n" +
+		"shows that interval where it is wide. A dash means that the combination is not measured.\n"
 	if slices.ContainsFunc(r.findings, func(f finding) bool { return f.isPeerCold }) {
 		notes += "\"Cold\" means that Kafka's JVM was still compiling in a load, which favours Trunkline.\n"
 	}
-	return intro + r.disks() + "\n" + r.countTable() + "\n" + notes, nil
+	return intro + r.disks() + "\n" + r.ratioTable() + "\n" + notes, nil
 }
 
 // disks returns a sentence for each disk that was measured.
@@ -63,41 +63,36 @@ func (r report) disks() (text string) {
 	return text
 }
 
-// countTable has a line for each durability that was measured.
-func (r report) countTable() string {
-	var lines string
+// ratioTable has a line for each load, and a column for each durability.
+func (r report) ratioTable() string {
+	heads := []string{"Client and load", "Compared with"}
 	for _, c := range headlineColumns {
-		var faster, level, slower []finding
-		for _, f := range r.findings {
-			switch {
-			case f.column != c:
-			case f.isLevel():
-				level = append(level, f)
-			case f.ratio < 1:
-				slower = append(slower, f)
-			default:
-				faster = append(faster, f)
-			}
-		}
-		if len(faster)+len(level)+len(slower) > 0 {
-			lines += tableLine(string(c), countAndRange(faster), strconv.Itoa(len(level)), countAndRange(slower))
-		}
+		heads = append(heads, string(c))
 	}
-	return table(lines, "Durability", "Faster", "Level", "Slower")
+	var lines string
+	listed := map[string]bool{}
+	for _, f := range r.findings {
+		if listed[f.load] {
+			continue
+		}
+		listed[f.load] = true
+		cells := []string{f.load, f.peer}
+		for _, c := range headlineColumns {
+			cells = append(cells, r.cellOf(f.load, c))
+		}
+		lines += tableLine(cells...)
+	}
+	return table(lines, heads...)
 }
 
-// countAndRange returns the number of findings, with their lowest and their highest ratio.
-func countAndRange(all []finding) string {
-	if len(all) == 0 {
-		return "0"
+// cellOf returns the result of a load in a column, or a dash if the load does not run with that durability.
+func (r report) cellOf(load string, c column) string {
+	for _, f := range r.findings {
+		if f.load == load && f.column == c {
+			return f.cell()
+		}
 	}
-	byRatio := func(a, b finding) int { return cmp.Compare(a.ratio, b.ratio) }
-	ratios := slices.Compact([]string{oneDecimal(slices.MinFunc(all, byRatio).ratio), oneDecimal(slices.MaxFunc(all, byRatio).ratio)})
-	text := strings.Join(ratios, " to ")
-	if slices.ContainsFunc(all, func(f finding) bool { return f.isPeerCold }) {
-		text += ", cold"
-	}
-	return fmt.Sprintf("%d (%s)", len(all), text)
+	return "–"
 }
 
 // details returns each ratio with its interval, for the manual and the terminal.
@@ -174,13 +169,9 @@ func TestReportShowsDisksAndNeverHidesAMissingLoad(t *testing.T) {
 		report          report
 		readme, details string // parts of them; an empty readme is refused
 	}{
-		{"one line for each durability", report{findings: findings},
-			"| Both with their defaults | 1 (2.0) | 0 | 0 |\n| Both with fsync, on a cloud disk | 0 | 0 | 1 (0.5) |\n\n",
+		{"one line for each load", report{findings: findings},
+			"| live | nats-server | 2.0 | – | – | – |\n| write | Kafka | – | – | 2.0 | **0.5** (0.4 to 0.6) |\n\n",
 			"| write | Both with fsync | 2/s | 1/s | 2.0† | 2.00 (1.90 to 2.11) | 3 | 2 |\n"},
-		{"a range", report{findings: []finding{
-			findings[1], {estimate: estimate{3, 2, 4, 3}, column: withFsync}, {estimate: estimate{1, 0.9, 1.1, 3}, column: withFsync},
-		}},
-			"| Both with fsync | 2 (2.0 to 3.0) | 1 | 0 |", "level"},
 		{"disks", report{findings: findings, syncMillis: 0.141, cloudSyncMillis: 2.3},
 			"fsync takes 0.14 ms.\nOn the simulated cloud disk, it takes 2.30 ms.\n", "fsync takes 0.14 ms."},
 		{"cold", report{findings: []finding{{estimate: faster, column: withFsync, isPeerCold: true}}}, `"Cold" means`, "2.0, cold"},
