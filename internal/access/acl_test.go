@@ -43,17 +43,6 @@ func TestRuleWithoutKafkaEquivalentHasNoACL(t *testing.T) {
 	}
 }
 
-func TestOnlyNewKindsOfRulesNeedLevel7(t *testing.T) {
-	for rules, want := range map[string]bool{
-		"consume topic:a.>, consume group:>, consume group:a->, consume group:a:>": false,
-		"consume topic:a->": true, "consume group:a>": true, "kafka:read topic:a": true,
-	} {
-		if got := setOf(rules).User("alice").Level7Feature(); (got != "") != want {
-			t.Errorf("%s: %q", rules, got)
-		}
-	}
-}
-
 // toolVerifier returns the verifier that a Kafka tool sends for a password.
 func toolVerifier(mechanism, text string) Verifier {
 	hash := hashOf(mechanism)

@@ -66,12 +66,3 @@ func TestCheckLiftedRefusesOnlyTheACLThatDeniesBackup(t *testing.T) {
 		}
 	}
 }
-
-func TestOnlyBackupRulesNeedLevel9(t *testing.T) {
-	for rules, want := range map[string]bool{"backup cluster": true, "!backup cluster": true, "alter cluster": false} {
-		u := setOf(rules).User("alice")
-		if (u.Level9Feature() != "") != want || (u.Level7Feature() != "") != want {
-			t.Errorf("%s: %q and %q", rules, u.Level9Feature(), u.Level7Feature())
-		}
-	}
-}

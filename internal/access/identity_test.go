@@ -77,13 +77,13 @@ func TestParseOAuthBearerFindsTheTokenAndTheUser(t *testing.T) {
 	}
 }
 
-func TestIdentitiesAreLimitedAndNeedLevel9(t *testing.T) {
+func TestIdentitiesAreLimited(t *testing.T) {
 	s := NewSet(&User{Name: "root", Admin: true, Token: "t"})
 	u := &User{Name: "shop"}
 	for i := range IdentitiesMax + 1 {
 		u.AddIdentity(Identity{"corp", "old", fmt.Sprint("sub=", i)})
 		u.AddIdentity(Identity{"corp", "new", fmt.Sprint("sub=", i)})
-		if err := s.CheckChange("shop", u); (err != nil) != (i == IdentitiesMax) || u.Level9Feature() == "" || u.Identities[i].Issuer != "new" {
+		if err := s.CheckChange("shop", u); (err != nil) != (i == IdentitiesMax) || u.Identities[i].Issuer != "new" {
 			t.Fatalf("identity %d: %v", i, err)
 		}
 	}

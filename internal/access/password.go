@@ -122,11 +122,6 @@ func (p *Password) With(mechanism string, v Verifier) *Password {
 	return &next
 }
 
-// isSplit reports whether With has made a password.
-func (p *Password) isSplit() bool {
-	return p != nil && (p.SHA256.IsEmpty() || p.SHA512.IsEmpty() || p.SHA256.Salt != nil || p.SHA512.Salt != nil)
-}
-
 // secret is a verifier with all that a login needs.
 type secret struct {
 	Verifier

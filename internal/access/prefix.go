@@ -58,10 +58,3 @@ func (r *Rule) reaches(on Resource) bool {
 	}
 	return r.On.covers(on)
 }
-
-// needsLevel7 reports whether earlier versions would misread a rule, or could not delete it.
-func (r Rule) needsLevel7() bool {
-	stem, isOpen := strings.CutSuffix(r.On.Name, anyRest)
-	endsInWord := isOpen && isNamedLikeGroup(r.On.Kind) && stem != "" && strings.TrimRight(stem, ".-:") == stem
-	return r.Action.isKafkas() || r.On.IsPrefix || endsInWord
-}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/typo"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -139,30 +138,4 @@ func (u *User) ruleBytes() (n int) {
 		n += len(r.On.Name)
 	}
 	return n
-}
-
-// Level7Feature names a property of a user that the versions before level 7 would misread, or returns "". u may be nil.
-func (u *User) Level7Feature() string {
-	switch {
-	case u == nil:
-		return ""
-	case strings.Contains(u.Name, "@"):
-		return "a user name with @"
-	case u.Password.isSplit():
-		return "a password for one mechanism of SCRAM"
-	case slices.ContainsFunc(u.Rules, Rule.needsLevel7):
-		return "a rule with such a prefix, or with a Kafka operation,"
-	}
-	return u.Level9Feature()
-}
-
-// Level9Feature is Level7Feature for the versions before level 9. They would drop an identity, and could not delete such a rule.
-func (u *User) Level9Feature() string {
-	if u != nil && len(u.Identities) > 0 {
-		return "a user with an identity"
-	}
-	if u != nil && slices.ContainsFunc(u.Rules, func(r Rule) bool { return r.Action == Backup }) {
-		return "a rule with the action backup"
-	}
-	return ""
 }

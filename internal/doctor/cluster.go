@@ -104,13 +104,10 @@ func unreachedOf(brokers []answer.ClusterBroker, failures []error) (all []error)
 	return all
 }
 
-// levelReplicas is the first level of a cluster that has replicas.
-const levelReplicas = 2
-
 // ExamineDamage reports damage that could not be repaired. Each broker lists only its own, so all running brokers are
 // asked, until ctx ends. It also returns an error for each broker that has not answered. network may be nil.
 func ExamineDamage(ctx context.Context, network Network, c *answer.Cluster) (_ []Fault, unreached []error) {
-	if c.Level < levelReplicas {
+	if c.Level == 0 {
 		return nil, nil
 	}
 	lists := make([][]answer.DamagedReplica, len(c.Brokers))

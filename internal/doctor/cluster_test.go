@@ -23,7 +23,7 @@ func (fixedNetwork) IsSource(broker int32) bool { return broker == 1 }
 func (n fixedNetwork) At(string) Source         { return n.other }
 
 func TestChecksNameRunningBrokersThatDoNotAnswer(t *testing.T) {
-	cluster := &answer.Cluster{ID: "c", Level: levelReplicas, Brokers: []answer.ClusterBroker{
+	cluster := &answer.Cluster{ID: "c", Level: 11, Brokers: []answer.ClusterBroker{
 		{Broker: answer.Broker{ID: 1, Port: 1}, State: answer.StateRunning},
 		{Broker: answer.Broker{ID: 2, Port: 2}, State: answer.StateDown},
 		{Broker: answer.Broker{ID: 3, Port: 3}, State: answer.StateRunning},

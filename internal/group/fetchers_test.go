@@ -77,17 +77,3 @@ func TestPlannedStopDoesNotCountTheDeliveriesOfFetchers(t *testing.T) {
 		t.Errorf("the stored deliveries are %v", got)
 	}
 }
-
-func TestIsShareGroupOnlyFindsWhatEarlierVersionsMisread(t *testing.T) {
-	timed := ShareSettings()
-	timed.Kafka.Session = time.Minute
-	for _, row := range []struct {
-		name string
-		set  Settings
-		want bool
-	}{{"g", ShareSettings(), true}, {"t:g", ShareSettings(), false}, {"t:g", timed, true}, {"g", DefaultSettings(), false}} {
-		if got := IsShareGroupOnly(row.name, row.set.Text()); got != row.want || row.set.CheckFor(row.name) != nil {
-			t.Errorf("%s with %v: got %t, %v", row.name, row.set.Text(), got, row.set.CheckFor(row.name))
-		}
-	}
-}

@@ -55,11 +55,6 @@ func isQueueName(name string) bool {
 	return scoped && address.ValidSubject(pattern) && isWord(strings.ReplaceAll(queue, "%", "_"))
 }
 
-// IsExtended reports whether the versions without Kafka's protocol refuse a valid name.
-func IsExtended(name string) bool {
-	return !isQueueName(name) && (len(name) > nameBytesMax || !isWord(name))
-}
-
 // FromKafka returns the name of the group that Kafka's clients call id. The name of a queue's group stays. In other names,
 // all bytes except A-Z a-z 0-9 _ - and dots are written as % and two hex digits. So is a leading dot, because of URLs.
 func FromKafka(id string) string {
@@ -108,7 +103,7 @@ func QueueName(pattern, queue string) string {
 	return string(name)
 }
 
-// IsLong reports whether the versions before level 7 refuse a valid name for its length.
+// IsLong reports whether a valid name is too long to be the key of its group in the metadata.
 func IsLong(name string) bool { return len(name) > plainKeyBytesMax }
 
 // FromTyped returns the name of the group that a person means: by that name, or by the id that a Kafka program uses.

@@ -3,7 +3,6 @@ package group
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -42,11 +41,4 @@ func (s *Settings) CheckShareConsumers(name string) *errcode.Error {
 			fmt.Sprintf("stop its workers, and run: trunkline group alter %s --set ack=explicit", errcode.Quote(name)))
 	}
 	return nil
-}
-
-// IsShareGroupOnly reports whether a group has a name or settings that only share consumers need. The versions before
-// level 9 misread such a group. settings is the result of Settings.Text.
-func IsShareGroupOnly(name string, settings map[string]string) bool {
-	hasTimes := settings[SessionSetting] != "" || settings[HeartbeatSetting] != ""
-	return Share(settings["share"]) == ShareRecords && (hasTimes || !strings.Contains(name, ":"))
 }

@@ -71,11 +71,6 @@ func (p *presence) UnmarshalJSON(text []byte) error {
 // HasSources reports whether the stream copies other topics.
 func (s *Stream) HasSources() bool { return bool(s.Config.Sources) }
 
-// HasFlows reports whether the stream has sources, a transform or republishing.
-func (s *Stream) HasFlows() bool {
-	return s.HasSources() || s.Config.Transform != Transform{} || s.Config.Republish != Republish{}
-}
-
 // IsRecording reports whether the records of the topic have subjects. Otherwise its name is their only subject.
 func (t *Topic) IsRecording() bool { return t.Subjects != "" || t.Stream.HasSources() }
 

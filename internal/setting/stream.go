@@ -51,7 +51,6 @@ type Stream struct {
 type StreamOptions struct {
 	MaxMsgSize     int64          `json:"max_msg_size"`
 	Compression    string         `json:"compression"`
-	PersistMode    string         `json:"persist_mode"`
 	NoAck          bool           `json:"no_ack"`
 	ConsumerLimits ConsumerLimits `json:"consumer_limits"`
 }
@@ -64,21 +63,6 @@ type ConsumerLimits struct {
 
 // PersistAsync is the persist_mode of a stream that is created with sync=interval.
 const PersistAsync = "async"
-
-// Level9Feature names an option that the versions before level 9 would ignore wrongly, or returns "".
-func (s *Stream) Level9Feature() string {
-	switch c := &s.Config; {
-	case s.HasFlows():
-		return "a stream with sources, a subject transform or republishing"
-	case c.PersistMode == PersistAsync:
-		return "persist_mode async"
-	case c.NoAck:
-		return "no_ack"
-	case c.ConsumerLimits.Inactive > 0 || c.ConsumerLimits.MaxAckPending > 0:
-		return "consumer_limits"
-	}
-	return ""
-}
 
 // MessageLimit returns the message.bytes that applies on a server with this default for new topics. A stream without
 // max_msg_size stores the built-in default, and follows a higher default of the server.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"net/url"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -41,11 +40,6 @@ func parseTimeLimits(kafka string) TimeLimits {
 		return TimeLimits{}
 	}
 	return TimeLimits{isSet: true, beforeMS: before, afterMS: after}
-}
-
-// NeedsLevel7 reports whether earlier versions refuse the limits. They store only Kafka's default.
-func (l TimeLimits) NeedsLevel7() bool {
-	return l.isSet && (l.beforeMS != math.MaxInt64 || l.afterMS != time.Hour.Milliseconds())
 }
 
 // ErrTimestamp is the cause of an error from CheckTimestamp.

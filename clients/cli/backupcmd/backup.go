@@ -129,13 +129,7 @@ func (b *backingUp) copyAll(ctx context.Context, r *run, all backup.Topics) erro
 }
 
 func (b *backingUp) topics(ctx context.Context) (all backup.Topics, _ error) {
-	var err error
-	for _, request := range []string{"BACKUP TOPICS cleaned tiered", "BACKUP TOPICS cleaned", "BACKUP TOPICS"} {
-		err = b.ask(ctx, b.client, request, nil, &all)
-		if !errors.Is(err, errcode.Of(errcode.BadArgs)) { // earlier servers know fewer words
-			break
-		}
-	}
+	err := b.ask(ctx, b.client, "BACKUP TOPICS cleaned tiered", nil, &all)
 	return all, err
 }
 

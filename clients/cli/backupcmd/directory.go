@@ -20,14 +20,10 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 )
 
-// The versions of the files. A run has the lowest one that fits, so that earlier programs read what they can.
+// The versions of the files. Lower versions lack only newer fields, and are read in the same way.
 const (
-	format         = 1
-	formatRemovals = 2
-	formatLevel7   = 3
-	formatLevel8   = 4
-	formatLevel9   = 5
-	formatLevel11  = 6
+	format        = 5 // the previous release reads it
+	formatLevel11 = 6
 )
 
 // Names in a backup directory.
@@ -65,24 +61,9 @@ type run struct {
 }
 
 func (r *run) format() int {
-	switch {
-	case slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel11() || t.HasUndecided() }),
-		slices.ContainsFunc(r.Groups, func(g backup.Group) bool { return g.NeedsLevel11() }):
+	if slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel11() || t.HasUndecided() }) ||
+		slices.ContainsFunc(r.Groups, func(g backup.Group) bool { return g.NeedsLevel11() }) {
 		return formatLevel11
-	case slices.ContainsFunc(r.Users, backup.UserNeedsLevel9),
-		slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel9() }),
-		slices.ContainsFunc(r.Groups, func(g backup.Group) bool { return g.NeedsLevel9() }):
-		return formatLevel9
-	case slices.ContainsFunc(r.Users, userNeedsLevel8),
-		slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel8() }),
-		slices.ContainsFunc(r.Groups, func(g backup.Group) bool { return g.NeedsLevel8() }):
-		return formatLevel8
-	case slices.ContainsFunc(r.Users, backup.UserNeedsLevel7),
-		slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel7() }),
-		slices.ContainsFunc(r.Groups, func(g backup.Group) bool { return g.NeedsLevel7() }):
-		return formatLevel7
-	case slices.ContainsFunc(r.Topics, topic.hasRemovals):
-		return formatRemovals
 	}
 	return format
 }
@@ -91,10 +72,6 @@ type topic struct {
 	CopiedAt time.Time `json:"copied_at,omitzero"` // set if the run could not read the topic, and has it from an earlier run
 	backup.Topic
 	Files [][]file `json:"files"` // by partition, in the order of their offsets
-}
-
-func (t topic) hasRemovals() bool {
-	return slices.ContainsFunc(t.Logs, func(l backup.Log) bool { return len(l.Removed) > 0 })
 }
 
 // missed is the offsets [From, To), which the server deleted before a run copied them.

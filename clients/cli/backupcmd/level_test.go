@@ -7,25 +7,19 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 )
 
-func TestSharedRulesAndKafkaSettingsNeedLevel8(t *testing.T) {
-	for from, want := range map[*run]bool{
-		{Users: []json.RawMessage{[]byte(`{"name":"*"}`)}}:                                  true,
-		{Users: []json.RawMessage{[]byte(`[{"name":"*"}]`)}}:                                true,
-		{Users: []json.RawMessage{[]byte(`[{"name":"a"}]`)}}:                                false,
-		{Groups: []backup.Group{{Settings: map[string]string{"session_timeout": "1m"}}}}:    true,
-		{Groups: []backup.Group{{Settings: map[string]string{"heartbeat_interval": "2s"}}}}: true,
-		{Groups: []backup.Group{{Settings: map[string]string{"start": "latest"}}}}:          false,
+func TestRunHasTheFormatOfThePreviousReleaseUnlessItNeedsLevel11(t *testing.T) {
+	for name, row := range map[string]struct {
+		run    run
+		format int
+		part   string
+	}{
+		"empty":         {run{}, 5, ""},
+		"wrapped user":  {run{Users: []json.RawMessage{[]byte(`[9,{"name":"a"}]`)}}, 5, ""},
+		"plain group":   {run{Groups: []backup.Group{{Name: "g"}}}, 5, ""},
+		"damaged group": {run{Groups: []backup.Group{{Name: "g", Damage: "unreadable"}}}, 6, "group g"},
 	} {
-		level, _ := new(restoring).neededLevel(from)
-		if (level == backup.Level8) != want || (from.format() == formatLevel8) != want {
-			t.Errorf("%s %+v: level %d and format %d", from.Users, from.Groups, level, from.format())
+		if part := new(restoring).partOfLevel11(&row.run); part != row.part || row.run.format() != row.format {
+			t.Errorf("%s: got format %d and the part %q", name, row.run.format(), part)
 		}
-	}
-}
-
-func TestUserWithBackupRuleNeedsLevel9(t *testing.T) {
-	from := &run{Users: []json.RawMessage{[]byte(`{"name":"*"}`), []byte(`[9,{"name":"a"}]`)}}
-	if level, _ := new(restoring).neededLevel(from); level != backup.Level9 || from.format() != formatLevel9 {
-		t.Errorf("level %d and format %d", level, from.format())
 	}
 }

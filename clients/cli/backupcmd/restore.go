@@ -67,8 +67,11 @@ func (r *restoring) run(ctx context.Context, c *trunkline.Client) (err error) {
 
 // check finds what would stop the restore, before anything is changed.
 func (r *restoring) check(ctx context.Context, from *run) error {
-	level, part := r.neededLevel(from)
-	plan := backup.RestorePlan{Users: from.Users, Level: level, Protects: true}
+	plan := backup.RestorePlan{Users: from.Users, Protects: true}
+	part := r.partOfLevel11(from)
+	if part != "" {
+		plan.Level = backup.Level11
+	}
 	for _, t := range r.targets {
 		plan.Topics = append(plan.Topics, t.RestoreTopic)
 		plan.Warn = plan.Warn || t.TierID != "" || t.Settings["tier"] == "on"
@@ -87,45 +90,18 @@ func (r *restoring) check(ctx context.Context, from *run) error {
 	return nil
 }
 
-// neededLevel returns the highest level that a selected part of a run needs, and names that part. It may be 0.
-func (r *restoring) neededLevel(from *run) (level int, part string) {
-	if part := r.findPart(from, (*target).NeedsLevel11, (*backup.Group).NeedsLevel11, func(json.RawMessage) bool { return false }); part != "" {
-		return backup.Level11, part
-	}
-	if part := r.findPart(from, (*target).NeedsLevel9, (*backup.Group).NeedsLevel9, backup.UserNeedsLevel9); part != "" {
-		return backup.Level9, part
-	}
-	if part := r.findPart(from, (*target).NeedsLevel8, (*backup.Group).NeedsLevel8, userNeedsLevel8); part != "" {
-		return backup.Level8, part
-	}
-	if part := r.findPart(from, (*target).NeedsLevel7, (*backup.Group).NeedsLevel7, backup.UserNeedsLevel7); part != "" {
-		return backup.Level7, part
-	}
-	return 0, ""
-}
-
-// userNeedsLevel8 reports whether a user is access.Everybody.
-func userNeedsLevel8(text json.RawMessage) bool {
-	var u access.User
-	_ = json.Unmarshal(backup.UnwrapUser(text), &u) // the server refuses an unreadable user
-	return u.Name == access.Everybody
-}
-
-// findPart names a selected part of a run for which its function is true, or returns "".
-func (r *restoring) findPart(from *run, topicNeeds func(*target) bool, groupNeeds func(*backup.Group) bool, userNeeds func(json.RawMessage) bool) string {
+// partOfLevel11 names a selected part of a run that the previous release cannot restore, or returns "".
+func (r *restoring) partOfLevel11(from *run) string {
 	for _, t := range r.targets {
-		if topicNeeds(t) {
+		if t.NeedsLevel11() {
 			return "topic " + t.Name
 		}
 	}
 	isSelected := func(p backup.Position) bool { return r.byID[p.TopicID] != nil }
 	for _, g := range from.Groups {
-		if groupNeeds(&g) && (len(r.patterns) == 0 || r.isScopedToTarget(g.Name) || slices.ContainsFunc(g.State.Positions, isSelected)) {
+		if g.NeedsLevel11() && (len(r.patterns) == 0 || r.isScopedToTarget(g.Name) || slices.ContainsFunc(g.State.Positions, isSelected)) {
 			return "group " + g.Name
 		}
-	}
-	if slices.ContainsFunc(from.Users, userNeeds) {
-		return "the users"
 	}
 	return ""
 }

@@ -184,14 +184,6 @@ type State struct {
 	Delivered uint64     `json:"delivered,omitempty"`
 }
 
-// NeedsLevel7 reports whether a redriven record has a spare offset.
-func (s *State) NeedsLevel7() bool {
-	isSpare := func(pair [2]record.Offset) bool { return group.IsSpare(pair[0]) }
-	return slices.ContainsFunc(s.Positions, func(p Position) bool {
-		return slices.ContainsFunc(p.Copies, func(c Copies) bool { return slices.ContainsFunc(c.Offsets, isSpare) })
-	})
-}
-
 // Place is a partition of one topic, also among topics that had the same name.
 type Place struct {
 	Topic     string       `json:"topic"`
@@ -267,7 +259,7 @@ func TimeOf(origin string) time.Time {
 type RestorePlan struct {
 	Topics []RestoreTopic    `json:"topics,omitempty"`
 	Users  []json.RawMessage `json:"users,omitempty"`
-	Level  int               `json:"level,omitempty"` // that the topics, groups and users need; 0: below Level7
+	Level  int               `json:"level,omitempty"` // Level11 if a topic or group needs that level
 	Warn   bool              `json:"warn,omitempty"`  // the result of CHECK is a RestoreCheck with warnings
 
 	// Protects is set for CHECK by a client that follows RestoreCheck.IsOpen.

@@ -52,9 +52,8 @@ var errKilled = errors.New("process was killed")
 func boot(ctx context.Context, disk *crashfs.FS, instance string) (*machine, error) {
 	m := &machine{disk: disk, instance: instance, core: faultfs.New(disk)}
 	m.dir = logdir.NewDir(logdir.Options{FS: m.core, Instance: instance, Budget: logdir.NewBudget(2), Journal: logdir.JournalOptions{
-		Dir: filepath.Join(data, "logs"), Permitted: m.journals.Load, GroupMax: 1500, Bytes: journalBytes, Eager: true,
+		Dir: filepath.Join(data, "logs"), BytesMax: m.journalBytesMax, GroupMax: 1500, Bytes: journalBytes, Eager: true,
 		Mark: func(inUse bool) error { return vfs.WriteDurably(m.core, markPath, []byte(strconv.FormatBool(inUse))) }, Marked: isMarked(disk),
-		PermittedLarge: m.grows.Load, MarkLarge: func() error { return vfs.WriteDurably(m.core, markPath, []byte(markLarge)) },
 	}})
 	if err := m.startPlugin(ctx); err != nil {
 		return nil, errors.Join(err, m.dir.Close())
@@ -68,18 +67,27 @@ func boot(ctx context.Context, disk *crashfs.FS, instance string) (*machine, err
 const (
 	journalBytes = 8192 // until the journal grows
 	markPath     = data + "/journal-in-use"
-	markLarge    = "large"
 )
+
+func (m *machine) journalBytesMax() int {
+	switch {
+	case !m.journals.Load():
+		return 0
+	case m.grows.Load():
+		return journalBytes * (journal.FileBytesMax / journal.FileBytes)
+	}
+	return journalBytes
+}
 
 func hasGrownJournal(disk vfs.FS) bool {
 	info, _ := disk.Stat(filepath.Join(data, "logs", journal.Name))
 	return info.Size > journalBytes
 }
 
-// isMarked reports whether the mark keeps away the versions that cannot read the present journal.
+// isMarked reports whether the journal is marked as in use.
 func isMarked(disk vfs.FS) bool {
 	text, _ := readFile(disk, markPath)
-	return string(text) == markLarge || string(text) == "true" && !hasGrownJournal(disk)
+	return string(text) == "true"
 }
 
 // journalEntries counts the entries in the journal on a disk.

@@ -30,20 +30,16 @@ type JournalOptions struct {
 	// GroupMax is the size of the largest write group in the journal. Each is written twice, which costs a large one
 	// more than a sync.
 	GroupMax int
-	// Permitted reports whether a new journal may be created. One that exists is replayed in any case.
-	Permitted func() bool
-	// Mark durably records whether the journal may have entries, so that earlier versions refuse the directory.
+	// Mark durably records whether the journal may have entries, so that a start notices a missing journal.
 	Mark func(inUse bool) error
 	// Marked is what Mark has recorded before this start.
 	Marked bool
-	// PermittedLarge reports whether the journal may grow beyond journal.FileBytes; nil: never.
-	PermittedLarge func() bool
-	// MarkLarge durably records that the journal will grow, because fewer versions can read it then. Mark ends that.
-	MarkLarge func() error
 
 	// For tests.
-	Bytes int  // of the file until it grows; 0: journal.FileBytes
-	Eager bool // the first small write group creates the journal
+	Bytes int // of the file until it grows; 0: journal.FileBytes
+	// BytesMax returns the largest size that the file may have now. Below Bytes, none is created. nil: growthMax times Bytes.
+	BytesMax func() int
+	Eager    bool // the first small write group creates the journal
 }
 
 const (
@@ -142,6 +138,9 @@ func newSharedJournal(disk journalDisk, o Options) *sharedJournal {
 		due:      make(chan struct{}, 1),
 	}
 	j.opt.Bytes = cmp.Or(j.opt.Bytes, journal.FileBytes)
+	if j.opt.BytesMax == nil {
+		j.opt.BytesMax = func() int { return growthMax * j.opt.Bytes }
+	}
 	j.active, j.other = newHalves(j.opt.Bytes)
 	j.flush.done = sync.NewCond(&j.mu)
 	return j

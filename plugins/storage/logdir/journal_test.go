@@ -2,6 +2,7 @@ package logdir_test
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -42,7 +43,9 @@ func journalBench(t *testing.T, data string, o logdir.JournalOptions, log *slog.
 
 func (b *bench) startWithJournal(o logdir.JournalOptions, log *slog.Logger) {
 	o.Dir = filepath.Join(b.data, "logs")
-	o.Permitted = func() bool { return true }
+	if o.BytesMax == nil {
+		o.BytesMax = func() int { return cmp.Or(o.Bytes, journal.FileBytes) }
+	}
 	if o.Mark == nil {
 		o.Mark = func(bool) error { return nil }
 	}

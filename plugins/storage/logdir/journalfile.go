@@ -40,11 +40,11 @@ func (j *sharedJournal) fileBytes() int { return j.active.bytes + j.other.bytes 
 func (j *sharedJournal) bytesMax(share int64) int {
 	bytes := j.opt.Bytes
 	room, ok := j.fs.(vfs.Room)
-	if !ok || j.opt.PermittedLarge == nil || !j.opt.PermittedLarge() {
+	if !ok {
 		return bytes
 	}
 	volume, _ := room.Volume(j.opt.Dir) // after an error, nothing is free
-	limit := min(int64(growthMax*bytes), (volume.Free+int64(j.fileBytes()))/share)
+	limit := min(int64(j.opt.BytesMax()), (volume.Free+int64(j.fileBytes()))/share)
 	for int64(2*bytes) <= limit {
 		bytes *= 2
 	}
@@ -52,18 +52,14 @@ func (j *sharedJournal) bytesMax(share int64) int {
 }
 
 // grow replaces the journal with a larger one. Meanwhile, each log syncs its own segment. The emptied file stays until it is
-// replaced, because a marked journal must exist, and a large one must be marked.
+// replaced, because a marked journal must exist.
 func (j *sharedJournal) grow() {
 	bytes := j.bytesMax(growShare)
 	if j.emptyAll() != nil {
 		return
 	}
 	j.closeFile()
-	err := j.opt.MarkLarge()
-	if err == nil {
-		err = j.create(bytes)
-	}
-	if err != nil {
+	if err := j.create(bytes); err != nil {
 		j.log.Warn("the journal cannot grow, which slows down small writes; check the disk and its free space",
 			"retry", growthRetryAfter, "err", err)
 		j.growthFailedAt = time.Now()
@@ -80,7 +76,10 @@ func (j *sharedJournal) createSmall() bool {
 			return false
 		}
 	}
-	if !j.disk.writesInPlace() || !j.opt.Permitted() { // elsewhere, overwriting can fail for lack of space
+	if j.opt.BytesMax() < j.opt.Bytes {
+		return false
+	}
+	if !j.disk.writesInPlace() { // elsewhere, overwriting can fail for lack of space
 		return false
 	}
 	err := j.create(j.opt.Bytes)
@@ -97,11 +96,9 @@ func (j *sharedJournal) create(bytes int) error {
 	if err := j.writeFile(first, second); err != nil {
 		return err
 	}
-	if bytes == j.opt.Bytes { // grow marks a larger journal
-		j.marked = true // also after an error, whose outcome is unknown
-		if err := j.opt.Mark(true); err != nil {
-			return err
-		}
+	j.marked = true // also after an error, whose outcome is unknown
+	if err := j.opt.Mark(true); err != nil {
+		return err
 	}
 	file, err := j.fs.Open(j.path(journal.Name), vfs.Write)
 	if err != nil {
@@ -210,8 +207,7 @@ func (j *sharedJournal) remove() {
 	}
 }
 
-// truncateJournal leaves only a header. This frees the space of a grown journal even on a full disk, and earlier versions can
-// read the file if it outlasts its mark.
+// truncateJournal leaves only a header. This frees the space of a grown journal even on a full disk.
 func truncateJournal(file vfs.File) error {
 	if err := emptyJournal(file); err != nil {
 		return err
@@ -252,8 +248,6 @@ func (j *sharedJournal) stop() {
 		_ = j.file.Close() // the fence was logged
 	}
 	if j.marked {
-		j.log.Warn("the journal remains, so earlier versions refuse this directory; "+
-			"to downgrade, check the disk and its free space, then start and stop this version",
-			"file", j.path(journal.Name))
+		j.log.Warn("the journal remains, and the next start replays it; check the disk and its free space", "file", j.path(journal.Name))
 	}
 }

@@ -35,7 +35,7 @@ func (s *simulation) fillHalf(fileBytes int) {
 }
 
 func growingJournal(bytes int) logdir.JournalOptions {
-	return logdir.JournalOptions{Bytes: bytes, PermittedLarge: func() bool { return true }, MarkLarge: func() error { return nil }}
+	return logdir.JournalOptions{Bytes: bytes, BytesMax: func() int { return bytes * (journal.FileBytesMax / journal.FileBytes) }}
 }
 
 func TestLoneLogGetsAJournalAfterSomeGroups(t *testing.T) {
@@ -56,40 +56,24 @@ func TestLoneLogGetsAJournalAfterSomeGroups(t *testing.T) {
 func TestFullJournalGrowsIfItCan(t *testing.T) {
 	const small = 1 << 18
 	for name, row := range map[string]struct {
-		forbidden            bool
 		allocateErr, markErr error
 		bytes                int64
-		marks                int
 	}{
-		"permitted":            {bytes: small * journal.FileBytesMax / journal.FileBytes, marks: 1},
-		"not permitted":        {forbidden: true, bytes: small},
-		"the allocation fails": {allocateErr: syscall.ENOSPC, bytes: small, marks: 1},
-		"the mark fails":       {markErr: syscall.EIO, bytes: small, marks: 1},
+		"it grows":             {bytes: small * journal.FileBytesMax / journal.FileBytes},
+		"the allocation fails": {allocateErr: syscall.ENOSPC, bytes: small},
+		"the mark fails":       {markErr: syscall.EIO, bytes: small},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var s *simulation
-				marks := 0
-				s = simulate(t, 1, logdir.JournalOptions{
-					Bytes:          small,
-					PermittedLarge: func() bool { return !row.forbidden },
-					MarkLarge: func() error {
-						marks++
-						if s.dir.JournalAccepts() {
-							t.Error("the journal takes entries before it is marked")
-						}
-						return row.markErr
-					},
-				})
+				options := growingJournal(small)
+				options.Mark = failAtGrowth(row.markErr)
+				s := simulate(t, 1, options)
 				if row.allocateErr != nil {
 					s.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Allocate, journal.Name+vfs.TmpSuffix), Err: row.allocateErr})
 				}
 				s.fillHalf(small)
 				s.fillHalf(small) // a failed attempt is not repeated at once
 				s.wantJournal(row.bytes)
-				if marks != row.marks {
-					t.Errorf("the journal was marked as large %d times", marks)
-				}
 				s.losePower()
 			})
 		})
@@ -117,17 +101,10 @@ func TestJournalGrowsOnlyIfCheckpointsAreCostly(t *testing.T) {
 func TestFailedGrowthIsRetriedLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const small = 1 << 18
-		var repaired atomic.Bool
 		options := growingJournal(small)
-		options.MarkLarge = func() error {
-			if repaired.Load() {
-				return nil
-			}
-			return syscall.EIO
-		}
+		options.Mark = failAtGrowth(syscall.EIO)
 		s := simulate(t, 1, options)
 		s.fillHalf(small)
-		repaired.Store(true)
 		<-time.After(logdir.GrowthRetryAfter)
 		s.fillHalf(small)
 		s.wantJournal(small * journal.FileBytesMax / journal.FileBytes)
@@ -225,4 +202,15 @@ func TestGrownJournalStaysWithinItsShareOfTheFreeSpace(t *testing.T) {
 		s.wantJournal(small)
 		s.losePower()
 	})
+}
+
+// failAtGrowth returns a Mark whose second call returns err. The first call is for the small journal.
+func failAtGrowth(err error) func(bool) error {
+	var calls atomic.Int32
+	return func(bool) error {
+		if calls.Add(1) == 2 {
+			return err
+		}
+		return nil
+	}
 }

@@ -30,12 +30,7 @@ func (b *Broker) prepareAdoption(ctx context.Context, from pluginpool.Logs, meta
 	for i, e := range found.Epochs {
 		meta.Epochs[i] = e + 1 // e is -1 if the epoch is unknown; new records always get a new one
 	}
-	if found.Transactions && b.levels.Check(Level7, transactionalTopic) == nil { // below that level, markers count as records
-		if fault := b.levels.Prepare(Level7, transactionalTopic); fault != nil {
-			return fault
-		}
-		meta.Transactions = true
-	}
+	meta.Transactions = found.Transactions
 	return nil
 }
 

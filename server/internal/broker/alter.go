@@ -126,11 +126,11 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 		return err
 	}
 	set.Stream = setting.ParseStream(stream)
-	if err := a.checkTransactions(t, &set.Stream, need); err != nil {
+	if err := a.checkTransactions(t); err != nil {
 		return err
 	}
 	if err := cmp.Or(set.CheckStreamChange(&t.Set, a.Partitions > t.Meta.Partitions && !a.needsMirror),
-		b.levels.prepareStream(set.Stream, max(a.Partitions, t.Meta.Partitions))); err != nil {
+		set.Stream.CheckPartitions(max(a.Partitions, t.Meta.Partitions))); err != nil {
 		return err
 	}
 	if err := a.Chosen.CheckCounts(a.Partitions-t.Meta.Partitions, max(set.Replicas, 1)); err != nil {

@@ -18,15 +18,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
-// BridgeState is the name of the feature in refusals below Level7.
-const BridgeState = "the state of a bridge"
-
 // StoreFlow stores the state of an import or export with its topic.
 func (b *Broker) StoreFlow(ctx context.Context, t *Topic, c bridging.Change) error {
-	fault := b.levels.Prepare(Level7, BridgeState)
-	if fault != nil {
-		return fault
-	}
 	if c.Export != nil {
 		c.Export.Ends = t.knownEnds(ctx)
 	}

@@ -199,7 +199,8 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	if err != nil {
 		return nil, err
 	}
-	if err := b.levels.prepareStream(setting.ParseStream(n.Stream), n.Partitions); err != nil {
+	stream := setting.ParseStream(n.Stream)
+	if err := stream.CheckPartitions(n.Partitions); err != nil {
 		return nil, err
 	}
 	if err := fits(d, n.Set); err != nil {

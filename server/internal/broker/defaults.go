@@ -24,9 +24,6 @@ func (n *NewTopic) isCopy() bool { return n.restored != nil || n.attached != nil
 // defaultsFor returns the part of topics.defaults that applies to a new topic.
 func (b *Broker) defaultsFor(name string, n *NewTopic) setting.Preset {
 	all := b.Creation().Defaults
-	if all["tier"] != "" && b.levels.Check(Level7, "") != nil { // topics can be created during an upgrade
-		all = all.Without("tier")
-	}
 	switch {
 	case isInternal(name) || n.isCopy():
 		return nil

@@ -67,7 +67,7 @@ func (e *EarlyTopics) Replicate(ctx context.Context, state ClusterState) (failur
 	defaults := e.creation().Defaults
 	now := earlyInputs{e.topics.Version(), possibleReplicas(defaults, countStaying(state.Members))}
 	isCurrent := now == e.reviewed && (e.retry.IsZero() || time.Now().Before(e.retry))
-	if isCurrent || now.replicas == 1 || state.Level < Level11 || state.Forming != nil {
+	if isCurrent || now.replicas == 1 || state.Level < Level || state.Forming != nil {
 		return nil
 	}
 	began := time.Now()

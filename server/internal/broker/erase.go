@@ -26,7 +26,7 @@ const (
 func (b *Broker) CheckErasure(ctx context.Context, t *Topic, id partition.ID) *errcode.Error {
 	const unchanged = "nothing was deleted; "
 	const withoutErasure = `delete the message with "no_erase":true, which leaves its bytes on disk`
-	if fault := b.levels.Check(Level11, "erasing a message"); fault != nil {
+	if fault := b.levels.Check("erasing a message"); fault != nil {
 		return errcode.New(fault.Code, fault.What, unchanged+"upgrade all brokers, or "+withoutErasure)
 	}
 	store, err := b.plugins.describeStore(ctx, t.Meta.Store())

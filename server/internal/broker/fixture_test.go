@@ -157,7 +157,7 @@ func (f *fixture) join(brokers int32) {
 		_, err := catalog.UpdateBroker(f.Context(), f.store, catalog.Broker{ID: id + 1, Incarnation: 1, Version: metadata.Absent})
 		f.must(err)
 	}
-	f.cluster = &fakeCluster{copies: copies, state: ClusterState{Level: Level8, Controller: 1}}
+	f.cluster = &fakeCluster{copies: copies, state: ClusterState{Level: LevelMin, Controller: 1}}
 	f.restart()
 }
 

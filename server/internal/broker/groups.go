@@ -75,7 +75,7 @@ func (gs *Groups) Ensure(ctx context.Context, id partition.ID, set setting.Topic
 
 // partitionsMin returns how many partitions GroupsTopic should have at least: one for each running broker.
 func (gs *Groups) partitionsMin() int32 {
-	if state, joined := gs.peers.State(); !joined || state.Level < GrowthLevel {
+	if _, joined := gs.peers.State(); !joined {
 		return 1
 	}
 	return int32(len(gs.peers.reachable()) + 1)

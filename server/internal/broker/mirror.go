@@ -100,11 +100,6 @@ func (ms Mirrors) Put(ctx context.Context, r *mirroring.Topic, set setting.Topic
 	if r.State.Cluster != "" && !ms.links.Follows(r.State.Mirror) {
 		return mirroring.Copy{}, ErrNotFollowing(r.State.Mirror)
 	}
-	if r.State.IsDeleted {
-		if fault := ms.restores.levels.Prepare(Level10, keptFeature); fault != nil {
-			return mirroring.Copy{}, fault
-		}
-	}
 	put := ms.change
 	switch {
 	case r.Adopts:
@@ -121,9 +116,6 @@ func (ms Mirrors) Put(ctx context.Context, r *mirroring.Topic, set setting.Topic
 
 func (ms Mirrors) create(ctx context.Context, r *mirroring.Topic, set setting.Topic) (*Topic, error) {
 	rs := ms.restores
-	if fault := rs.levels.Prepare(Level8, "a mirror"); fault != nil {
-		return nil, fault
-	}
 	if kept := rs.topics.keptWithName(r.Name); kept != nil && kept.Meta.Mirror.YieldsName() {
 		if err := ms.renameKept(ctx, kept, mirrorRenameTime); err != nil {
 			return nil, err

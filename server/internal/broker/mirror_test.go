@@ -43,7 +43,6 @@ func TestPutTakesOverNoOtherTopic(t *testing.T) {
 		"promoted":      {promoteMirror, "m", "s", "", errcode.TopicExists},
 		"local topic":   {func(f *fixture) { f.create("") }, "m", "s", "", errcode.TopicExists},
 		"no mirror":     {unchanged, "", "s", "", errcode.BadArgs},
-		"level 7":       {func(f *fixture) { joinCluster(f); f.cluster.state.Level = Level7 }, "m", "s", "", errcode.NotSupported},
 	} {
 		runRow(t, name, func(f *fixture) {
 			row.prepare(f)

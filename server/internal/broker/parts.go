@@ -51,8 +51,8 @@ func (b *Broker) poolOptions() pluginpool.Options {
 func (b *Broker) addParts(source pluginSource) {
 	b.levels = &Levels{peers: b.peers, data: b.Data()}
 	b.metadata = &topicStore{peers: b.peers, pool: source, log: b.log}
-	b.users = &Users{peers: b.peers, levels: b.levels, metadata: b.metadata, topics: b.topics, data: b.Data(), log: b.log}
-	b.links = &Links{topics: b.topics, peers: b.peers, levels: b.levels, metadata: b.metadata, changes: b.changes, log: b.log, refence: b.refenceLocked}
+	b.users = &Users{peers: b.peers, metadata: b.metadata, topics: b.topics, data: b.Data(), log: b.log}
+	b.links = &Links{topics: b.topics, peers: b.peers, metadata: b.metadata, changes: b.changes, log: b.log, refence: b.refenceLocked}
 	b.plugins = &Plugins{peers: b.peers, metadata: b.metadata, pool: b.pool, source: source, called: b.called, data: b.Data()}
 	b.tiering = b.newTiering()
 	b.opener = &opener{
@@ -117,7 +117,7 @@ func (b *Broker) Topics() *Table { return b.topics }
 // Peers returns the state of the other brokers, and the calls between them.
 func (b *Broker) Peers() *Peers { return b.peers }
 
-// Levels returns the checks for features that need a level.
+// Levels returns the check for the features of this release.
 func (b *Broker) Levels() *Levels { return b.levels }
 
 // Users returns the users and their permissions.
@@ -153,7 +153,6 @@ func (b *Broker) Restores() *Restores {
 	return &Restores{
 		topics:         b.topics,
 		peers:          b.peers,
-		levels:         b.levels,
 		metadata:       b.metadata,
 		plugins:        b.plugins,
 		tiering:        b.tiering,
@@ -165,7 +164,7 @@ func (b *Broker) Restores() *Restores {
 
 // Seals returns the part that seals topics for dead letters.
 func (b *Broker) Seals() *Seals {
-	return &Seals{topics: b.topics, peers: b.peers, levels: b.levels, data: b.Data(), changer: b}
+	return &Seals{topics: b.topics, peers: b.peers, data: b.Data(), changer: b}
 }
 
 // Cleaning returns the part that controls the cleaner.

@@ -28,13 +28,11 @@ func DefaultReplicas(brokers int) int {
 
 // replicasMax returns how many replicas a topic on a store can have, and the error for a higher number.
 func (pv *provisioner) replicasMax(ctx context.Context, store metadata.Store, d storage.Description) (int, *errcode.Error, error) {
-	switch state, joined := pv.peers.State(); {
+	switch _, joined := pv.peers.State(); {
 	case !joined:
 		return 1, setting.NoCluster(), nil
 	case !d.Replicated:
 		return 1, errcode.New(errcode.BadSetting, "the store "+d.Name+" supports only one replica", "set replicas=1, or choose storage=filelog"), nil
-	case state.Level < ReplicasLevel:
-		return 1, errcode.New(errcode.BadSetting, "a broker of the cluster does not support replicas", "upgrade and start all brokers"), nil
 	}
 	brokers, err := catalog.ReadRoster(ctx, store)
 	brokers = slices.DeleteFunc(brokers, catalog.Broker.IsLeaving)
@@ -112,9 +110,6 @@ func (pv *provisioner) checkReplicaChange(ctx context.Context, store metadata.St
 		if set.Replicas > most {
 			return tooMany
 		}
-	}
-	if state, _ := pv.peers.State(); set.Replicas < t.Set.Replicas && state.Level < GrowthLevel {
-		return errcode.New(errcode.BadSetting, "a broker of the cluster does not support lowering replicas", "upgrade and start all brokers")
 	}
 	return set.CheckReplicas()
 }

@@ -32,7 +32,6 @@ func errRestoring(name string) *errcode.Error {
 type Restores struct {
 	topics         *Table
 	peers          *Peers
-	levels         *Levels
 	metadata       *topicStore
 	plugins        *Plugins
 	tiering        *tiercatalog.Tiering
@@ -183,22 +182,6 @@ func (rs *Restores) createHiddenLocked(ctx context.Context, r *backup.RestoreTop
 	if err != nil {
 		return nil, err
 	}
-	if len(r.Bridging.Flows) > 0 {
-		fault := rs.levels.Prepare(Level7, BridgeState)
-		if fault != nil {
-			return nil, fault
-		}
-	}
-	if r.UsesTransactions() && setting.ParseStream(r.Stream).Exact != "" {
-		if fault := rs.levels.Prepare(Level8, exactTransactions); fault != nil {
-			return nil, fault
-		}
-	}
-	if r.UsesTransactions() {
-		if fault := rs.levels.Prepare(Level7, transactionalTopic); fault != nil {
-			return nil, fault
-		}
-	}
 	if rs.tiering.CheckStore() != nil {
 		set.Tier = setting.Untiered()
 	}
@@ -306,15 +289,12 @@ func (rs *Restores) Write(ctx context.Context, w *request.RestoredBatches) *errc
 }
 
 // hideMarkers flags a topic whose backup has markers, but does not declare transactions. As in an adopted log, markers
-// count as records if the level or the stream excludes that.
+// count as records if the stream excludes that.
 func (rs *Restores) hideMarkers(ctx context.Context, t *Topic, p *commitlog.Partition) *errcode.Error {
 	isMirrored := t.Set.Mirror != ""
 	isExcluded := t.Set.IsExact() || !isMirrored && t.CheckTransactions() != nil
-	if t.UsesTransactions() || isExcluded || rs.levels.Check(Level7, transactionalTopic) != nil {
+	if t.UsesTransactions() || isExcluded {
 		return nil
-	}
-	if fault := rs.levels.Prepare(Level7, transactionalTopic); fault != nil {
-		return fault
 	}
 	if err := rs.changer.alter(ctx, rs.topics.lookupSame(t), t.Meta.Name, Alteration{transactions: true, needsMirror: isMirrored}); err != nil {
 		return errcode.From(err, errcode.MetadataUnavailable)

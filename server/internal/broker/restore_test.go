@@ -167,20 +167,11 @@ func TestWriteAcceptsOnlyBatchesThatContinueLog(t *testing.T) {
 	}
 }
 
-func TestHideMarkersFlagsTopicFromLevel7On(t *testing.T) {
-	for name, row := range map[string]struct {
-		level int
-		want  bool
-	}{
-		"level 6": {KafkaLevel, false},
-		"level 7": {Level7, true},
-	} {
-		runRow(t, name, func(f *fixture) {
-			joinCluster(f)
-			beginMirror(f)
-			f.cluster.state.Level = row.level
-			f.wantCode(f.Restores().hideMarkers(f.Context(), f.topic(), f.part(0)), "")
-			equal(f, "uses transactions", f.stored().Transactions, row.want)
-		})
-	}
+func TestHideMarkersFlagsTopic(t *testing.T) {
+	runRow(t, "copy", func(f *fixture) {
+		joinCluster(f)
+		beginMirror(f)
+		f.wantCode(f.Restores().hideMarkers(f.Context(), f.topic(), f.part(0)), "")
+		equal(f, "uses transactions", f.stored().Transactions, true)
+	})
 }

@@ -21,7 +21,6 @@ import (
 type Seals struct {
 	topics  *Table
 	peers   *Peers
-	levels  *Levels
 	data    *datadir.Dir
 	changer sealChanger
 }
@@ -31,13 +30,10 @@ type sealChanger interface {
 	AlterTopic(ctx context.Context, name string, a Alteration) error
 }
 
-// signsLetters reports whether all brokers sign their dead letters.
-func (sl *Seals) signsLetters() bool { return sl.levels.Check(Level7, "a signed dead letter") == nil }
-
 // firstSeal returns the seal of a new topic.
 func (sl *Seals) firstSeal(n *NewTopic) group.Seal {
 	switch {
-	case n.Adopt || !sl.signsLetters():
+	case n.Adopt:
 		return group.Seal{}
 	case n.restored != nil:
 		return n.restored.Seal
@@ -45,11 +41,8 @@ func (sl *Seals) firstSeal(n *NewTopic) group.Seal {
 	return group.Seal{Key: datadir.RandomID()}
 }
 
-// lacksSeal reports whether Seal would change a topic.
-func (sl *Seals) lacksSeal(t *Topic) bool { return t.Meta.Seal.Key == "" && sl.signsLetters() }
-
 // Key returns the key of a topic's seal, or the key that it will get. So a letter stays valid if another broker
-// sees the new level first, and seals the topic meanwhile. A single server seals a topic before it signs.
+// seals the topic meanwhile. A single server seals a topic before it signs.
 func (sl *Seals) Key(t *Topic) string {
 	switch {
 	case t.Meta.Seal.Key != "":
@@ -62,27 +55,22 @@ func (sl *Seals) Key(t *Topic) string {
 	return hex.EncodeToString(mac.Sum(nil))
 }
 
-// Seal gives a topic of an earlier version its seal, if the cluster's level allows that. It returns the changed topic.
+// Seal gives a topic of an earlier version its seal. It returns the changed topic.
 func (sl *Seals) Seal(ctx context.Context, t *Topic) (*Topic, error) {
-	if !sl.lacksSeal(t) {
+	if t.Meta.Seal.Key != "" {
 		return t, nil
 	}
 	return sl.sealFromEnd(ctx, t)
 }
 
-// PrepareLetters keeps earlier versions away from a single server, because their dead letters would lack the signature.
-func (sl *Seals) PrepareLetters() *errcode.Error {
-	if sl.peers.inCluster() {
-		return nil
-	}
-	return sl.levels.Prepare(Level7, "a signed dead letter")
-}
+// PrepareLetters must succeed before a dead letter is signed. From then on, no start accepts unsigned letters.
+func (sl *Seals) PrepareLetters() *errcode.Error { return markError(sl.data.MarkLettersSigned()) }
 
 // AcceptEarlierLetters is called at the start for a topic with dead letters. Before PrepareLetters, an earlier version
 // may have run in between, and added letters.
 func (sl *Seals) AcceptEarlierLetters(ctx context.Context, topic string) error {
 	t := sl.topics.Lookup([]byte(topic))
-	if t == nil || t.Meta.Seal.Key == "" || sl.peers.inCluster() || sl.data.HasRaised(Level7) {
+	if t == nil || t.Meta.Seal.Key == "" || sl.peers.inCluster() || !sl.data.MayHaveUnsignedLetters() {
 		return nil
 	}
 	_, err := sl.sealFromEnd(ctx, t)
@@ -123,13 +111,13 @@ func sealing(seal group.Seal) func(*catalog.Topic) {
 // marksBytesMax leaves half of a metadata value to the rest of the topic. It is enough for about 4,000 marks.
 const marksBytesMax = 256 << 10
 
-// StoreMarks replaces the marks of one group in a topic's seal. It does nothing below Level7. If the seal is full, it
+// StoreMarks replaces the marks of one group in a topic's seal. If the seal is full, it
 // drops the marks whose letters are deleted. It returns LIMIT_EXCEEDED if that is not enough.
 func (sl *Seals) StoreMarks(ctx context.Context, t *Topic, marks []group.RedrivePosition) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	t, err := sl.Seal(ctx, t)
-	if err != nil || t.Meta.Seal.Key == "" {
+	if err != nil {
 		return err
 	}
 	var starts map[partition.ID]record.Offset

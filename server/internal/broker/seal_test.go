@@ -5,26 +5,43 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
+
+func removeSeal(f *fixture) {
+	f.must(f.AlterTopic(f.Context(), "t", Alteration{state: func(m *catalog.Topic) { m.Seal = group.Seal{} }}))
+}
+
+// migrateFormat1 opens the data directory again, as one of the first release.
+func migrateFormat1(f *fixture) {
+	old := f.data
+	f.must(old.WriteFile("meta.properties", "format=1\nbroker.id=1\ncluster.id="+old.ClusterID+"\n"))
+	f.must(old.Close())
+	var err error
+	f.data, err = datadir.Open(f.Context(), old.FS, old.Path, 1, func(string) {})
+	f.must(err)
+	f.opt.Plugins.Data = f.data
+	f.restart()
+}
 
 func TestSealTrustsOnlyRecordsFromBeforeUpgrade(t *testing.T) {
 	for name, row := range map[string]struct {
-		createdAt, sealedAt int
-		from                string
+		prepare step
+		from    string
 	}{
-		"old topic":          {KafkaLevel, Level7, "map[0:3 1:0]"},
-		"during the upgrade": {KafkaLevel, KafkaLevel, "map[]"},
-		"new topic":          {Level7, Level7, "map[]"},
+		"old topic": {removeSeal, "map[0:3 1:0]"},
+		"new topic": {unchanged, "map[]"},
 	} {
 		runRow(t, name, func(f *fixture) {
 			joinCluster(f)
-			f.cluster.state.Level = row.createdAt
-			key := f.Seals().Key(f.create(""))
-			f.cluster.state.Level = row.sealedAt
+			f.create("")
+			row.prepare(f)
+			key := f.Seals().Key(f.topic())
 			got, err := f.Seals().Seal(f.Context(), f.topic())
 			f.must(err)
 			equal(f, "first signed offsets", got.Meta.Seal.From, row.from)
-			equal(f, "has the announced key", got.Meta.Seal.Key == key, row.sealedAt == Level7)
+			equal(f, "has the announced key", got.Meta.Seal.Key == key, true)
 			equal(f, "shares its key", f.Seals().Key(&Topic{}) == key, false)
 		})
 	}
@@ -35,9 +52,10 @@ func TestAcceptEarlierLettersEndsOnceLettersAreSigned(t *testing.T) {
 		prepare step
 		from    record.Offset
 	}{
-		"an earlier version may have run": {unchanged, 3},
-		"prepared":                        {func(f *fixture) { f.wantCode(f.Seals().PrepareLetters(), "") }, 0},
-		"cluster":                         {joinCluster, 0},
+		"an earlier version may have run": {migrateFormat1, 3},
+		"prepared":                        {func(f *fixture) { migrateFormat1(f); f.wantCode(f.Seals().PrepareLetters(), "") }, 0},
+		"cluster":                         {func(f *fixture) { migrateFormat1(f); joinCluster(f) }, 0},
+		"new directory":                   {unchanged, 0},
 	} {
 		runRow(t, name, func(f *fixture) {
 			row.prepare(f)

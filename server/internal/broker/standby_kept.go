@@ -36,8 +36,6 @@ const (
 // renamePause follows a failed step, such as a write that a concurrent request has made first.
 const renamePause = 50 * time.Millisecond
 
-const keptFeature = "the inactive copy of a deleted topic"
-
 var errRenaming = errors.New("its records are still being copied")
 
 // keptWithName returns the kept copy whose name a new topic would need, or nil.
@@ -55,9 +53,6 @@ func (ms Mirrors) YieldsName(t *Topic) bool {
 
 // renameKept frees the name of a kept copy.
 func (ms Mirrors) renameKept(ctx context.Context, t *Topic, patience time.Duration) error {
-	if fault := ms.restores.levels.Prepare(Level10, keptFeature); fault != nil {
-		return fault
-	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	for until := time.Now().Add(patience); ; {

@@ -29,7 +29,6 @@ import (
 type Links struct {
 	topics   *Table
 	peers    *Peers
-	levels   *Levels
 	metadata *topicStore
 	changes  *changes
 	log      *slog.Logger
@@ -172,9 +171,6 @@ func (ls *Links) follow(ctx context.Context) error {
 // Change lets a function change the link of a mirror, which is zero if there is none. The function is called again if
 // another broker was faster. On return, the reachable brokers have the change.
 func (ls *Links) Change(ctx context.Context, mirror string, change func(*switchover.Link) *errcode.Error) error {
-	if fault := ls.levels.Prepare(Level9, "a mirror with the option trunkline"); fault != nil {
-		return fault
-	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
 	defer cancel()
 	store, err := ls.metadata.connect(ctx)

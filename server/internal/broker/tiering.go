@@ -31,7 +31,7 @@ type TierTotals = tiercatalog.Totals
 func (b *Broker) newTiering() *tiercatalog.Tiering {
 	return tiercatalog.New(tiercatalog.Options{
 		StoreOptions: b.opt.Tier, Topics: tierTopics{b.topics}, Cluster: tierPeers{b.peers}, Calls: tierPeers{b.peers},
-		Levels: b.levels, Metadata: b.metadata.connect, ClusterID: func() string { return b.Data().ClusterID },
+		Metadata: b.metadata.connect, ClusterID: func() string { return b.Data().ClusterID },
 		Directory: b.Data().ReadOriginMark(), Disk: b.Data().LogDisk, Budget: b.opt.Budget, Clock: b.opt.Clock, Logger: b.log,
 	})
 }

@@ -23,7 +23,7 @@ import (
 // aborted records. While the metadata store is unavailable, all running brokers keep the flag on their disks instead.
 // They add it to what they read from the store, until one of them has stored it.
 
-// unstoredName is the file with the ids of these topics, one in each line. It needs Level8.
+// unstoredName is the file with the ids of these topics, one in each line.
 const unstoredName = "transactional-topics"
 
 // unstoredFlags has the contents of that file. Only a change that runs alone writes it.

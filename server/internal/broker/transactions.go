@@ -13,9 +13,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
-// transactionalTopic names an adopted or restored topic in errors about the level.
-const transactionalTopic = "a topic with transactions"
-
 // UsesTransactions reports whether the logs of the topic may have transactions.
 func (t *Topic) UsesTransactions() bool { return t.Meta.Transactions }
 
@@ -70,11 +67,8 @@ func (b *Broker) UseTransactions(ctx context.Context, t *Topic) *errcode.Error {
 	if t.UsesTransactions() {
 		return nil
 	}
-	if err := b.levels.Prepare(Level7, "a transaction"); err != nil {
-		return err
-	}
 	var err error
-	if b.peers.IsMetadataAway() && b.levels.Check(Level8, "") == nil {
+	if b.peers.IsMetadataAway() {
 		err = b.flagWithoutStore(ctx, t.Meta.ID)
 	} else {
 		err = b.alter(ctx, b.topics.lookupSame(t), t.Meta.Name, Alteration{transactions: true})
@@ -85,18 +79,10 @@ func (b *Broker) UseTransactions(ctx context.Context, t *Topic) *errcode.Error {
 	return nil
 }
 
-// exactTransactions names the feature in errors about its level.
-const exactTransactions = "a stream with both transactions and limits or deleted messages"
-
-// checkTransactions checks an alteration after which t has a stream. need is as in admit.
-func (a *Alteration) checkTransactions(t *Topic, next *setting.Stream, need func(level int, feature string) *errcode.Error) *errcode.Error {
+// checkTransactions refuses an alteration that would give transactions to a topic that cannot have them.
+func (a *Alteration) checkTransactions(t *Topic) *errcode.Error {
 	if a.transactions && !a.needsAttached && !a.needsMirror {
-		if err := t.CheckTransactions(); err != nil {
-			return err
-		}
-	}
-	if next.Exact != "" && (a.transactions || t.UsesTransactions()) {
-		return need(Level8, exactTransactions)
+		return t.CheckTransactions()
 	}
 	return nil
 }

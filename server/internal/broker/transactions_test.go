@@ -65,20 +65,17 @@ func TestStreamsWithRemovalsRefuseTransactionsAndTiering(t *testing.T) {
 
 func TestUseTransactionsSucceedsOnlyWithDurableFlag(t *testing.T) {
 	for name, row := range map[string]struct {
-		level        int
 		away, askErr error
 		want         errcode.Code
 	}{
-		"metadata store":       {Level7, nil, nil, ""},
-		"level 6":              {KafkaLevel, nil, nil, errcode.NotSupported},
-		"disks of all brokers": {Level8, io.EOF, nil, ""},
-		"one broker fails":     {Level8, io.EOF, io.EOF, errcode.MetadataUnavailable},
-		"no store at level 7":  {Level7, io.EOF, nil, errcode.MetadataUnavailable},
+		"metadata store":       {nil, nil, ""},
+		"disks of all brokers": {io.EOF, nil, ""},
+		"one broker fails":     {io.EOF, io.EOF, errcode.MetadataUnavailable},
 	} {
 		runRow(t, name, func(f *fixture) {
 			joinCluster(f)
 			f.create("")
-			f.cluster.state = ClusterState{Level: row.level, Away: row.away, Members: []Member{runningMember(2)}}
+			f.cluster.state = ClusterState{Level: LevelMin, Away: row.away, Members: []Member{runningMember(2)}}
 			f.cluster.askErr = row.askErr
 			f.source.linkErr = row.away
 			f.wantCode(f.UseTransactions(f.Context(), f.topic()), row.want)

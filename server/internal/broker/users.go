@@ -17,7 +17,6 @@ import (
 // Users keeps the newest users of the metadata store in memory, and changes them.
 type Users struct {
 	peers    *Peers
-	levels   *Levels
 	metadata *topicStore
 	topics   *Table
 	data     *datadir.Dir
@@ -145,24 +144,12 @@ func (us *Users) Change(ctx context.Context, name string, change func(*access.Se
 	defer cancel()
 	for {
 		store, users, err := us.read(ctx)
-		if err == nil && users.IsEmpty() {
-			err = us.levels.checkFirstUser(ctx, store)
-		}
 		if err != nil {
 			return usersUnavailable(err)
 		}
 		u, refusal := change(users.Set)
 		if refusal == nil {
 			refusal = users.CheckChange(name, u)
-		}
-		if feature := u.Level9Feature(); refusal == nil && feature != "" { // first, so that a refusal names a version that is enough
-			refusal = us.levels.Prepare(Level9, feature)
-		}
-		if feature := u.Level7Feature(); refusal == nil && feature != "" {
-			refusal = us.levels.Prepare(Level7, feature)
-		}
-		if refusal == nil && name == access.Everybody {
-			refusal = us.levels.Prepare(Level8, "a rule for all users")
 		}
 		if refusal != nil {
 			return refusal
@@ -173,9 +160,9 @@ func (us *Users) Change(ctx context.Context, name string, change func(*access.Se
 		if u == nil && users.Holder(name) == nil {
 			return nil
 		}
-		if !us.peers.inCluster() { // first, because earlier versions would open the directory and admit everybody
+		if !us.peers.inCluster() { // first, so that no crash leaves users without the mark
 			if err := us.data.MarkUsers(); err != nil {
-				return errcode.New(errcode.StorageUnavailable, err.Error(), "nothing was changed; check the disk")
+				return markError(err)
 			}
 		}
 		users, err = users.Put(ctx, store, name, u)

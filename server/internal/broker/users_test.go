@@ -51,42 +51,6 @@ func TestCurrentAdmitsOnlyLocalUserAfterUsersAreLost(t *testing.T) {
 	})
 }
 
-func TestChangeWaitsForLevelOfRuleForAllUsers(t *testing.T) {
-	for name, row := range map[string]struct {
-		level int
-		want  errcode.Code
-	}{
-		"level 7": {Level7, errcode.NotSupported},
-		"level 8": {Level8, ""},
-	} {
-		runRow(t, name, func(f *fixture) {
-			addAdmin(f)
-			joinCluster(f)
-			f.cluster.state.Level = row.level
-			rules := []access.Rule{{Action: access.Consume, On: access.Topic("t"), Deny: true}}
-			f.wantCode(f.putUser(access.Everybody, &access.User{Name: access.Everybody, Rules: rules}), row.want)
-		})
-	}
-}
-
-func TestChangeWaitsForLevelOfBackupRule(t *testing.T) {
-	for name, row := range map[string]struct {
-		level int
-		want  errcode.Code
-	}{
-		"level 8": {Level8, errcode.NotSupported},
-		"level 9": {Level9, ""},
-	} {
-		runRow(t, name, func(f *fixture) {
-			addAdmin(f)
-			joinCluster(f)
-			f.cluster.state.Level = row.level
-			rules := []access.Rule{{Action: access.Backup, On: access.Cluster()}}
-			f.wantCode(f.putUser("nightly", &access.User{Name: "nightly", Rules: rules}), row.want)
-		})
-	}
-}
-
 func TestFollowAppliesAndRecordsUsersOfOtherBrokers(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		ctx, cancel := context.WithCancel(f.Context())

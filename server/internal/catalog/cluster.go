@@ -197,15 +197,15 @@ type LiveBroker struct {
 	Software    string             `json:"version"`
 	Full        bool               `json:"full,omitempty"`      // its disk is nearly full
 	SlowDisk    bool               `json:"slow_disk,omitempty"` // the cluster avoids its disk
-	NoTier      bool               `json:"no_tier,omitempty"`   // it has no tier.url; earlier versions do not announce that
+	NoTier      bool               `json:"no_tier,omitempty"`   // it has no tier.url
 	Session     metadata.SessionID `json:"-"`
-	// FollowerFetch means that it serves Kafka's clients as a follower. Earlier versions refuse them.
+	// FollowerFetch means that it serves Kafka's clients as a follower.
 	FollowerFetch bool `json:"follower_fetch,omitempty"`
-	// Plugins are those that it can run, as KIND/NAME. Earlier versions announce none.
+	// Plugins are those that it can run, as KIND/NAME.
 	Plugins []string `json:"plugins,omitempty"`
 }
 
-// EncodeKafka returns Kafka and KafkaMore of a LiveBroker. Earlier versions read only the first.
+// EncodeKafka returns Kafka and KafkaMore of a LiveBroker.
 func EncodeKafka(addresses []string) (first, more string) {
 	first, more, _ = strings.Cut(strings.Join(addresses, ","), ",")
 	return first, more

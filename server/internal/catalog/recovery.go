@@ -71,12 +71,6 @@ func entriesIn(keys map[string]string, prefix string) (all []metadata.Entry) {
 // HasTopics reports whether a copy has topics.
 func HasTopics(keys map[string]string) bool { return len(entriesIn(keys, TopicsPrefix)) > 0 }
 
-// LevelIn returns the level of the cluster in a copy, or 0.
-func LevelIn(keys map[string]string) int {
-	level, _ := strconv.Atoi(keys[levelKey])
-	return level
-}
-
 // BrokersIn returns the brokers in a copy.
 func BrokersIn(keys map[string]string) ([]Broker, error) {
 	all, err := decodeBrokers(entriesIn(keys, brokersPrefix))

@@ -66,9 +66,9 @@ func addStates(brokers []Broker, states []metadata.Entry) error {
 	return nil
 }
 
-// ChangeStates stores the states in which next differs from roster, and a higher level unless that is 0. It returns
-// false if a broker has registered or got another state since roster was read.
-func ChangeStates(ctx context.Context, s metadata.Store, roster, next []Broker, level int) (bool, error) {
+// ChangeStates stores the states in which next differs from roster. It returns false if a broker has registered
+// or got another state since roster was read.
+func ChangeStates(ctx context.Context, s metadata.Store, roster, next []Broker) (bool, error) {
 	var t metadata.Txn
 	put := func(key string, value any) {
 		text, _ := json.Marshal(value) // texts and numbers: this cannot fail
@@ -89,16 +89,6 @@ func ChangeStates(ctx context.Context, s metadata.Store, roster, next []Broker, 
 	}
 	if len(t.Puts) == 0 {
 		return true, nil
-	}
-	if level > 0 {
-		e, err := s.Get(ctx, levelKey)
-		if err != nil {
-			return false, err
-		}
-		if now, _ := strconv.Atoi(string(e.Value)); now < level {
-			t.Guards = append(t.Guards, metadata.Guard{Key: levelKey, Version: e.Version})
-			put(levelKey, level)
-		}
 	}
 	_, err := s.Commit(ctx, t)
 	if isConflict(err) {

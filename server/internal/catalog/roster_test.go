@@ -29,11 +29,11 @@ func TestChangeStatesFencesRemovedBrokersAndRefusesAnOldRoster(t *testing.T) {
 	roster, _ := ReadRoster(ctx, s)
 	removal, drain := slices.Clone(roster), slices.Clone(roster)
 	removal[0].Removed, drain[1].Draining = true, true
-	want("remove", true)(ChangeStates(ctx, s, roster, removal, 3))
-	want("drain at the same time", false)(ChangeStates(ctx, s, roster, drain, 3))
+	want("remove", true)(ChangeStates(ctx, s, roster, removal))
+	want("drain at the same time", false)(ChangeStates(ctx, s, roster, drain))
 	want("register at the same time", false)(UpdateBroker(ctx, s, roster[0]))
 	members, err := Members(ctx, s)
-	if c, _ := ReadCluster(ctx, s); err != nil || c.Level != 3 || len(members) != 1 || members[0].ID != 1 || members[0].Draining {
-		t.Errorf("level %d, members %+v, %v", c.Level, members, err)
+	if err != nil || len(members) != 1 || members[0].ID != 1 || members[0].Draining {
+		t.Errorf("members %+v, %v", members, err)
 	}
 }

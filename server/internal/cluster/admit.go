@@ -10,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/metacopy"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -24,7 +25,7 @@ type admission struct {
 	storedSecret []byte             // from the metadata; may be nil
 	recovery     *metacopy.Recovery // nil: it is not permitted
 	expected     int                // brokers that a new cluster waits for; 0: it has formed before this start
-	waiting      time.Time          // since when Admit waits for the end of a predecessor
+	waiting      time.Time          // since when Admit waits for the end of a session
 	givenUp      atomic.Bool        // the broker has learned that it was given up, and stops
 }
 
@@ -59,11 +60,17 @@ func (n *Node) Admit(ctx context.Context, s metadata.Store) error {
 			return err
 		}
 	}
+	if err := n.checkNoneTooOld(ctx, s); err != nil {
+		return err
+	}
 	n.secrets = n.opt.Secrets.list(c.Secret)
 	n.storedSecret = c.Secret
-	n.setLevel(c.Level)
 	n.expect(c.Expected)
 	me, err := n.enter(ctx, s, c.ID, restored)
+	if err == nil {
+		c.Level, err = n.migrateLevel(ctx, s)
+		n.setLevel(c.Level)
+	}
 	if err == nil && restored {
 		err = n.withdrawAll(ctx, s, me.ID)
 	}
@@ -87,9 +94,9 @@ func (n *Node) Admit(ctx context.Context, s metadata.Store) error {
 func (n *Node) admitTo(ctx context.Context, s metadata.Store, c catalog.Cluster) (catalog.Cluster, error) {
 	dir := n.opt.Data
 	switch {
-	case c.Level > Level:
+	case c.Level > broker.Level:
 		return c, fmt.Errorf("%w: this version is too old for the cluster (cluster level %d, supported level %d); start a newer version",
-			ErrRefused, c.Level, Level)
+			ErrRefused, c.Level, broker.Level)
 	case c.ID == "" || c.ID == dir.ClusterID && c.Level == 0:
 		return n.found(ctx, s, c)
 	case c.Level == 0:
@@ -131,12 +138,11 @@ func (n *Node) found(ctx context.Context, s metadata.Store, c catalog.Cluster) (
 			return c, err
 		}
 	}
-	// Earlier versions must not open the directory any more, because they would serve the partitions of other brokers.
 	if err := dir.Join(dir.ClusterID, dir.BrokerID); err != nil {
 		return c, err
 	}
 	c.ID = dir.ClusterID
-	c.Level = Level
+	c.Level = broker.Level
 	c.Secret = []byte(datadir.RandomID())
 	done, err := catalog.FoundCluster(ctx, s, c)
 	if err == nil && !done {

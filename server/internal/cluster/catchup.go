@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
 
@@ -50,11 +49,7 @@ func (n *Node) checkConnections() error {
 		if !m.Registered || m.ID == n.Self().Broker {
 			continue
 		}
-		meshes := []*peer.Mesh{n.mesh}
-		if m.Level >= broker.ReplicasLevel {
-			meshes = append(meshes, n.fetches)
-		}
-		for _, mesh := range meshes {
+		for _, mesh := range []*peer.Mesh{n.mesh, n.fetches} {
 			if l := mesh.Link(m.ID); l == nil || l.Down() != nil {
 				return fmt.Errorf("this broker does not reach broker %d at %s", m.ID, m.Peers)
 			}

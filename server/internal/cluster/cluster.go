@@ -50,10 +50,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/transport"
 )
 
-// Level is the highest level that this version supports. A new kind of metadata, or a request that earlier versions do
-// not know, needs a higher one. Brokers use it when the cluster has reached it.
-const Level = broker.Level11
-
 // Options configure a Node.
 type Options struct {
 	Data          *datadir.Dir
@@ -259,17 +255,15 @@ func (n *Node) awaitOthers(ctx context.Context) {
 func (n *Node) connect(me catalog.Broker) (err error) {
 	n.replicas, err = replication.New(replication.Options{
 		Broker: me.ID, Incarnation: me.Incarnation, Data: n.opt.Data, Timing: n.opt.Timing, Store: n.store, Logger: n.log,
-		HasProcess:     n.hasProcess,
-		SaveCopy:       n.saveCopy,
-		FollowerFetch:  n.opt.FollowerFetch,
-		Survey:         n.opt.Disk.Survey,
-		Lost:           func() bool { return n.copies.Away() != nil },
-		Link:           func(id int32) *peer.Link { return n.fetches.Link(id) },
-		Remote:         func(p storage.Partition) commitlog.Remote { return n.Log(p, commitlog.NoLeader) },
-		IsConnected:    func() bool { return n.checkConnections() == nil },
-		ElectsEarly:    func() bool { return n.ClusterState().Level >= broker.GrowthLevel },
-		DetectsSilence: func() bool { return n.ClusterState().Level >= broker.Level8 },
-		Meshes:         func() []*peer.Mesh { return []*peer.Mesh{n.mesh, n.fetches} },
+		HasProcess:    n.hasProcess,
+		SaveCopy:      n.saveCopy,
+		FollowerFetch: n.opt.FollowerFetch,
+		Survey:        n.opt.Disk.Survey,
+		Lost:          func() bool { return n.copies.Away() != nil },
+		Link:          func(id int32) *peer.Link { return n.fetches.Link(id) },
+		Remote:        func(p storage.Partition) commitlog.Remote { return n.Log(p, commitlog.NoLeader) },
+		IsConnected:   func() bool { return n.checkConnections() == nil },
+		Meshes:        func() []*peer.Mesh { return []*peer.Mesh{n.mesh, n.fetches} },
 	})
 	if err != nil {
 		return err
@@ -298,7 +292,7 @@ func (n *Node) connect(me catalog.Broker) (err error) {
 
 func (n *Node) identity(replication bool) peer.Identity {
 	b := n.self.Load()
-	return peer.Identity{Cluster: n.opt.Data.ClusterID, Broker: b.ID, Incarnation: b.Incarnation, Level: Level, Replication: replication}
+	return peer.Identity{Cluster: n.opt.Data.ClusterID, Broker: b.ID, Incarnation: b.Incarnation, Level: broker.Level, Replication: replication}
 }
 
 // leaveTime is how long a stop waits until the requests of other brokers are answered.

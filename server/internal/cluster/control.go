@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
@@ -94,10 +95,10 @@ func (n *Node) maintain(ctx context.Context) {
 		state := n.ClusterState()
 		controls := state.Controller == n.Self().Broker
 		var err error
-		if state.Level < Level {
+		if state.Level < broker.Level {
 			err = n.followLevel(ctx, controls)
 		}
-		if controls && state.Level >= broker.ReplicasLevel {
+		if controls {
 			err = cmp.Or(n.broker.Groups().Replicate(ctx, state), n.broker.Groups().Spread(ctx), early.Replicate(ctx, state))
 		}
 		if err != nil {
@@ -148,7 +149,7 @@ func (n *Node) becomeController(ctx context.Context, s metadata.Store) (bool, er
 // with the level that the cluster has, because it may return with the version that it had.
 func (n *Node) raiseLevel(ctx context.Context, s metadata.Store) error {
 	c, err := catalog.ReadCluster(ctx, s)
-	if err != nil || c.Level >= Level {
+	if err != nil || c.Level >= broker.Level {
 		return err
 	}
 	brokers, err := catalog.Members(ctx, s)
@@ -159,13 +160,9 @@ func (n *Node) raiseLevel(ctx context.Context, s metadata.Store) error {
 	if err != nil || len(live) < len(brokers) {
 		return err
 	}
-	to := Level
-	for _, b := range live {
-		to = min(to, b.Level)
-	}
-	if to <= c.Level {
+	if slices.ContainsFunc(live, func(b catalog.LiveBroker) bool { return b.Level < broker.Level }) {
 		return nil
 	}
-	n.log.Info("all brokers are upgraded; raising the cluster level", "from", c.Level, "to", to)
-	return catalog.RaiseLevel(ctx, s, c.Level, to)
+	n.log.Info("all brokers are upgraded; raising the cluster level", "from", c.Level, "to", broker.Level)
+	return catalog.RaiseLevel(ctx, s, c.Level, broker.Level)
 }

@@ -185,7 +185,7 @@ func (n *Node) register(ctx context.Context, before metadata.SessionID) (_ metad
 	}
 	entry = catalog.LiveBroker{
 		ID: me.ID, Incarnation: me.Incarnation, Address: n.opt.Addresses.Clients, Peers: n.opt.Addresses.Peers, HTTP: n.opt.Addresses.HTTP,
-		WebSocket: n.opt.Addresses.WebSocket, Level: Level, Software: n.opt.Software, FollowerFetch: n.opt.FollowerFetch,
+		WebSocket: n.opt.Addresses.WebSocket, Level: broker.Level, Software: n.opt.Software, FollowerFetch: n.opt.FollowerFetch,
 		Session: session.ID(), Plugins: n.broker.Plugins().Usable(), NoTier: !n.broker.Tiering().IsConfigured(),
 	}
 	entry.Kafka, entry.KafkaMore = catalog.EncodeKafka(n.opt.Addresses.Kafka)
@@ -340,11 +340,6 @@ func (n *Node) setLive(live []catalog.LiveBroker) {
 	n.mu.Unlock()
 	n.replicas.SetLive(live)
 	n.mesh.Follow(known)
-	// An earlier version would take the second connection for a replacement of the first.
-	maps.DeleteFunc(known, func(id int32, _ string) bool {
-		at := slices.IndexFunc(live, func(b catalog.LiveBroker) bool { return b.ID == id })
-		return at >= 0 && live[at].Level < broker.ReplicasLevel || at < 0 && n.fetches.Link(id) == nil
-	})
 	n.fetches.Follow(known)
 	for _, b := range live {
 		if b.Incarnation != before[b.ID].Incarnation {

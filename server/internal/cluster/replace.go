@@ -92,6 +92,17 @@ func (n *Node) checkDead(ctx context.Context, s metadata.Store, id int32) error 
 	if err != nil || !slices.ContainsFunc(live, func(b catalog.LiveBroker) bool { return b.ID == id }) {
 		return err
 	}
+	if err := n.awaitSessions(ctx, s, fmt.Sprintf("this data directory can replace that of broker %d when its session has ended", id)); err != nil {
+		return err
+	}
+	// Joining under another number could not be undone.
+	return fmt.Errorf("%w: broker %d of the cluster is another data directory, "+
+		"and is still registered; to replace it, start again when its session has ended; "+
+		"to join as an additional broker, choose a free --broker-id and another address", ErrRefused, id)
+}
+
+// awaitSessions returns a catalog.WaitError with a reason, until the sessions of killed brokers must have ended.
+func (n *Node) awaitSessions(ctx context.Context, s metadata.Store, reason string) error {
 	if n.waiting.IsZero() {
 		n.waiting = time.Now()
 	}
@@ -101,12 +112,9 @@ func (n *Node) checkDead(ctx context.Context, s metadata.Store, id int32) error 
 	}
 	// The backend may grant longer sessions than are configured.
 	if time.Since(n.waiting) < max(n.opt.Timing.Session, d.SessionTimeout)+sessionSlack {
-		return catalog.WaitError(fmt.Sprintf("this data directory can replace that of broker %d when its session has ended", id))
+		return catalog.WaitError(reason)
 	}
-	// Joining under another number could not be undone.
-	return fmt.Errorf("%w: broker %d of the cluster is another data directory, "+
-		"and is still registered; to replace it, start again when its session has ended; "+
-		"to join as an additional broker, choose a free --broker-id and another address", ErrRefused, id)
+	return nil
 }
 
 // sessionSlack is how much later than its timeout a session may end.

@@ -30,15 +30,7 @@ func (s Secrets) list(stored []byte) [][]byte {
 }
 
 func (n *Node) trust() peer.Trust {
-	return peer.Trust{Secrets: n.secrets, TLS: n.opt.TLS, Released: n.AllowsReleased}
-}
-
-// AllowsReleased reports whether the cluster may have brokers with the earlier handshake, and with relays that have none.
-// Brokers of this version never use these with each other, so it does not matter which of them sees the level rise first.
-func (n *Node) AllowsReleased() bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.level < broker.SecurityLevel
+	return peer.Trust{Secrets: n.secrets, TLS: n.opt.TLS, LevelMin: broker.LevelMin}
 }
 
 // Adopt serves a connection from another broker, see peer.Mesh. It returns a relay that has passed the handshake, which
@@ -57,11 +49,5 @@ func (n *Node) Adopt(nc net.Conn, args []byte) (relay net.Conn) {
 
 // DialRelay returns a connection to another broker for the commands of a client.
 func (n *Node) DialRelay(ctx context.Context, id int32, address string) (net.Conn, error) {
-	n.mu.Lock()
-	other, runs := n.live[id]
-	n.mu.Unlock()
-	if runs && other.Level < broker.SecurityLevel && n.AllowsReleased() && !n.opt.TLS.IsRequired() {
-		return n.opt.Dialer.DialContext(ctx, "tcp", address)
-	}
 	return n.mesh.DialRelay(ctx, id, address)
 }

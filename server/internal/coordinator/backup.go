@@ -11,7 +11,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 )
@@ -122,16 +121,6 @@ func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result ba
 	set, fault := checkSettings(&meta)
 	if fault != nil {
 		return result, fault
-	}
-	if slices.ContainsFunc(from.State.Positions, func(p backup.Position) bool { return p.Metadata != "" }) {
-		if fault := c.env.broker.Levels().Prepare(broker.KafkaLevel, "the metadata of group "+from.Name); fault != nil {
-			return result, fault
-		}
-	}
-	if from.State.NeedsLevel7() {
-		if fault := c.env.broker.Levels().Prepare(broker.Level7, strayFeature); fault != nil {
-			return result, fault
-		}
 	}
 	g, _, fault := c.groups.ensureCopy(ctx, meta)
 	if fault != nil {

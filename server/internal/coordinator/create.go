@@ -99,9 +99,6 @@ func (c *Coordinator) alterGroup(ctx context.Context, g *Group, next catalog.Gro
 	if err != nil {
 		return errcode.From(err, errcode.MetadataUnavailable)
 	}
-	if fault := c.env.prepareConsumer(&next); fault != nil {
-		return fault
-	}
 	g.admin.Lock()
 	defer g.admin.Unlock()
 	g.mu.Lock()

@@ -15,7 +15,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/statelog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
@@ -45,23 +44,6 @@ type environment struct {
 	gatherers   atomic.Int32 // Acks that have acknowledgements to flush
 
 	describeTransaction DescribeTransaction
-}
-
-// prepareConsumer is called before a group is stored. It keeps earlier versions away from settings that they would
-// ignore.
-func (env *environment) prepareConsumer(meta *catalog.Group) *errcode.Error {
-	switch a := newAPIConsumer(meta); {
-	case meta.Volatile:
-	case a.name != "" && entry.ParseConsumer(meta.Consumer).Config.PriorityPolicy != "":
-		return env.broker.Levels().Prepare(broker.Level9, "a consumer with a priority_policy")
-	case a.acksAll:
-		return env.broker.Levels().Prepare(broker.RemovalLevel, "ack_policy all")
-	case a.ends != nil:
-		return env.broker.Levels().Prepare(broker.RemovalLevel, "last_per_subject")
-	case !a.pauseEnd.IsZero():
-		return env.broker.Levels().Prepare(broker.RemovalLevel, "pausing a consumer")
-	}
-	return nil
 }
 
 // keepFailed gives a consumer a topic for dead letters if its stream would delete the records that it gives up.

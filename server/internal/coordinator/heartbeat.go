@@ -11,7 +11,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
@@ -86,9 +85,6 @@ func (c *Coordinator) prepareHeartbeat(ctx context.Context, name string, r *Hear
 		event := r.after(group.KafkaMember{})
 		var err *errcode.Error
 		event.Topics, err = from.SelectTopics(r.User, event.Profile.Names, event.Profile.Regex)
-		if err == nil {
-			err = c.env.broker.Levels().Prepare(broker.Level7, consumerProtocol)
-		}
 		if err != nil {
 			return nil, event, err
 		}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 )
@@ -16,7 +15,7 @@ import (
 func (c *Coordinator) openKafka(ctx context.Context, name string, create bool) (*Group, *errcode.Error) {
 	g, err := c.groups.lookup(ctx, name)
 	if err == nil {
-		return g, c.env.broker.Levels().Prepare(broker.KafkaLevel, "a group of Kafka clients")
+		return g, nil
 	}
 	if err.Code != errcode.UnknownGroup || !create {
 		return nil, err

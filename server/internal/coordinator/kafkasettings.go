@@ -9,7 +9,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -81,13 +80,8 @@ func (c *Coordinator) checkNoLettersWait(ctx context.Context, name, before, afte
 func (env *environment) prepareSettings(name string, texts map[string]string) *errcode.Error {
 	var fault *errcode.Error
 	set, _ := group.ParseSettings(texts) // the callers report invalid settings
-	switch {
-	case set.Level11Setting() != "":
-		fault = env.broker.Levels().Prepare(broker.Level11, "this value of "+set.Level11Setting()+" in group "+name)
-	case group.IsShareGroupOnly(name, texts):
-		fault = env.broker.Levels().Prepare(broker.Level9, ShareFeature)
-	case texts[group.SessionSetting] != "" || texts[group.HeartbeatSetting] != "":
-		fault = env.broker.Levels().Prepare(broker.Level8, "a session timeout or heartbeat interval of a group")
+	if key := set.Level11Setting(); key != "" {
+		fault = env.broker.Levels().Prepare("this value of " + key + " in group " + name)
 	}
 	if fault == nil && texts["dead_letter"] != "" {
 		fault = env.broker.Seals().PrepareLetters()

@@ -15,7 +15,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
 )
 
@@ -100,9 +99,6 @@ func oldestLetters(letters []deadletter.Letter) (all []answer.PartitionPosition)
 // boxWait is how long a redrive waits for the dead letters that are being stored.
 const boxWait = 10 * time.Second
 
-// strayFeature names the state of dead letters that cannot be delivered at their own offsets.
-const strayFeature = "a redrive of the dead letters of a deleted topic"
-
 // redrive is one GROUP REDRIVE. Its methods that end in Locked need the group's lock.
 type redrive struct {
 	sender *sender
@@ -160,16 +156,6 @@ func (r *redrive) apply(done func(*errcode.Error)) {
 		done(nil)
 		return
 	}
-	if slices.Contains(fates, spareOffset) {
-		g.mu.Unlock()
-		fault := g.env.broker.Levels().Prepare(broker.Level7, strayFeature)
-		g.mu.Lock()
-		if fault != nil {
-			done(fault)
-			return
-		}
-		fates = r.planLocked()
-	}
 	var waiting []group.Copy
 	for i, l := range r.scan.Letters {
 		p := r.targetLocked(&l)
@@ -208,7 +194,6 @@ func (r *redrive) planLocked() []fate {
 	clear(r.taken)
 	r.result.Records = 0
 	r.result.Deleted = 0
-	hasSpares := r.sender.group.env.broker.Levels().Check(broker.Level7, strayFeature) == nil
 	seen := make(map[deadletter.Digest]bool)
 	fates := make([]fate, len(r.scan.Letters))
 	for i, l := range r.scan.Letters {
@@ -226,7 +211,7 @@ func (r *redrive) planLocked() []fate {
 			fates[i] = r.fateLocked(p, &l)
 		}
 		switch {
-		case p == nil, fates[i] == spareOffset && !hasSpares:
+		case p == nil:
 			fates[i] = leftWaiting
 			r.result.Deleted++
 		case fates[i] == ownOffset, fates[i] == spareOffset:

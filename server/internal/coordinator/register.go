@@ -9,7 +9,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -122,18 +121,9 @@ func (r *registry) prepare(ctx context.Context, meta *catalog.Group) (metadata.S
 	if err != nil {
 		return nil, errcode.From(err, errcode.MetadataUnavailable)
 	}
-	fault := r.env.prepareConsumer(meta)
+	fault := r.env.prepareSettings(meta.Name, meta.Settings)
 	if fault == nil && meta.Damage != "" {
-		fault = r.env.broker.Levels().Prepare(broker.Level11, "the copy of a damaged group")
-	}
-	if fault == nil && (meta.Transient || group.IsExtended(meta.Name)) {
-		fault = r.env.broker.Levels().Prepare(broker.KafkaLevel, "group "+meta.Name)
-	}
-	if fault == nil {
-		fault = r.env.prepareSettings(meta.Name, meta.Settings)
-	}
-	if fault == nil && group.IsLong(meta.Name) {
-		fault = r.env.broker.Levels().Prepare(broker.Level7, "a group with such a long name")
+		fault = r.env.broker.Levels().Prepare("the copy of a damaged group")
 	}
 	if fault == nil {
 		fault = r.claim(ctx, meta)

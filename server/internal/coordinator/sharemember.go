@@ -18,9 +18,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/share"
 )
 
-// ShareFeature names share groups in the error for a cluster with earlier versions.
-const ShareFeature = "a share group"
-
 // ShareHeartbeat is a ShareGroupHeartbeat.
 type ShareHeartbeat struct {
 	Member  string
@@ -86,9 +83,6 @@ func (c *Coordinator) openShareGroup(ctx context.Context, name string, r *ShareH
 
 // ensureShareGroup returns a group, and creates it as a share group if it does not exist.
 func (c *Coordinator) ensureShareGroup(ctx context.Context, name string) (*Group, *errcode.Error) {
-	if fault := c.env.broker.Levels().Check(broker.Level9, ShareFeature); fault != nil {
-		return nil, fault
-	}
 	ctx, cancel := context.WithTimeout(ctx, c.env.stateLog.Timeout())
 	defer cancel()
 	g, _, fault := c.groups.ensure(ctx, catalog.Group{Name: name, Settings: c.env.shareSettings(name).Text(), Transient: true})

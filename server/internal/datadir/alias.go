@@ -186,12 +186,8 @@ func (d *Dir) readOwners(folder string) (map[string]storage.Partition, error) {
 	return owners, nil
 }
 
-// storeAliasLocked durably records that p has an alias. It first raises the format, because earlier versions would open the
-// other topic's log in its place, and quarantine it.
+// storeAliasLocked durably records that p has an alias.
 func (d *Dir) storeAliasLocked(p storage.Partition) error {
-	if err := d.Raise(Format10); err != nil {
-		return err
-	}
 	folder := filepath.Join(d.Path, aliasesName)
 	if err := vfs.MakeDirs(d.FS, folder); err != nil {
 		return err

@@ -63,8 +63,8 @@ func TestReserveNameGivesAliasOnlyIfAnotherSpellingHasTheName(t *testing.T) {
 			}
 			p := partitionOf("orders", "1")
 			stored, err := d.ReserveName(test.folder, p, test.create)
-			if err != nil || (stored != p) != test.wantAlias || d.HasRaised(Format10) != (test.wantAlias && test.create) {
-				t.Fatalf("stored as %s, format raised: %t, error: %v", stored, d.HasRaised(Format10), err)
+			if err != nil || (stored != p) != test.wantAlias {
+				t.Fatalf("stored as %s, error: %v", stored, err)
 			}
 			if !test.create {
 				return

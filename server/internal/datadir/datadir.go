@@ -4,7 +4,6 @@
 package datadir
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"context"
@@ -29,25 +28,11 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
-// Formats of the directory. Joining a cluster changes it to FormatCluster, so that earlier versions, which know no
-// other brokers, refuse the directory. With the first user it becomes FormatUsers, alone or in a cluster, because earlier
-// versions would admit everybody. Earlier versions have set FormatJournal while their journal was in use.
-// It becomes FormatRemovals for good before records leave the middle of a log, because earlier versions would show them.
-// It becomes FormatKafka for good before state is stored that only Kafka's clients cause, which earlier versions would lose.
-// Format7 to Format11 are the same for the state that docs/guides/upgrade.md lists. The directory has at least Format7
-// while the journal may have records that the segments lack, and Format8 if that journal has grown.
+// The formats of the directory. Earlier formats are migrated to FormatMin, which the previous release reads. A standalone
+// server raises it to Format before it stores state that the previous release would misread.
 const (
-	FormatAlone    = 1
-	FormatCluster  = 2
-	FormatUsers    = 3
-	FormatJournal  = 4
-	FormatRemovals = 5
-	FormatKafka    = 6
-	Format7        = 7
-	Format8        = 8
-	Format9        = 9
-	Format10       = 10
-	Format11       = 11
+	FormatMin = 10
+	Format    = 11
 )
 
 // AnyBroker stands for the number that the directory has. A new directory gets the number 1.
@@ -75,10 +60,9 @@ type Dir struct {
 	lock      vfs.File
 	names     storedNames
 
-	hasUsers      atomic.Bool
-	marking       iolock.Mutex // held while the identity is written
-	journalFormat int          // that the journal needs, or 0 without one; guarded by marking
-	lasting       int          // 0, or from FormatRemovals on; guarded by marking
+	hasUsers atomic.Bool
+	marking  iolock.Mutex // held while the identity is written
+	marks    marks        // guarded by marking
 }
 
 // TakesAnyNumber reports whether Open was called with AnyBroker.
@@ -258,90 +242,6 @@ func readPID(f vfs.File) string {
 	return "pid unknown"
 }
 
-// properties are the entries of meta.properties.
-type properties map[string]string
-
-func parseProperties(text []byte) properties {
-	props := properties{}
-	for scan := bufio.NewScanner(bytes.NewReader(text)); scan.Scan(); {
-		if k, v, ok := strings.Cut(scan.Text(), "="); ok && !strings.HasPrefix(k, "#") {
-			props[strings.TrimSpace(k)] = strings.TrimSpace(v)
-		}
-	}
-	return props
-}
-
-func (p properties) hasUsers() bool {
-	return p["format"] == strconv.Itoa(FormatUsers) || p["users"] == "true"
-}
-
-// HadUsers works like Dir.HasUsers for the directory at path, which may be missing or in use.
-func HadUsers(path string) (bool, error) {
-	text, err := vfs.ReadFile(vfs.OS(), filepath.Join(path, propertiesName))
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	return parseProperties(text).hasUsers(), err
-}
-
-// identify reads meta.properties, or writes it for a new directory.
-func (d *Dir) identify() error {
-	path := filepath.Join(d.Path, propertiesName)
-	b, err := vfs.ReadFile(d.FS, path)
-	if errors.Is(err, fs.ErrNotExist) {
-		if err := d.refuseForeign(); err != nil {
-			return err
-		}
-		return d.found()
-	}
-	if err != nil {
-		return explain(d.Path, err)
-	}
-	props := parseProperties(b)
-	format, err := strconv.Atoi(props["format"])
-	switch {
-	case err != nil && props["format"] == "" && props["version"] != "":
-		return fmt.Errorf("data directory %s belongs to Kafka: choose another with --data; "+
-			"copies of its partitions can be taken in with TOPIC CREATE and adopt=true",
-			d.Path)
-	case err != nil:
-		return fmt.Errorf("%s is damaged: it names no format; restore it from a backup, or choose another data directory with --data", path)
-	}
-	if format > Format11 {
-		return fmt.Errorf("data directory %s has format %d, this server reads up to %d: start a newer version, or choose another with --data",
-			d.Path, format, Format11)
-	}
-	if err := d.checkEphemeral(props["ephemeral"] == "true"); err != nil {
-		return err
-	}
-	id, err := strconv.Atoi(props["broker.id"])
-	if err != nil || props["cluster.id"] == "" {
-		return fmt.Errorf("%s is damaged: it names no broker.id or no cluster.id; restore it from a backup, or choose another data directory with --data", path)
-	}
-	if d.BrokerID != id && d.BrokerID != AnyBroker {
-		if logs, err := d.Logs(); format == FormatAlone && err == nil && len(logs) == 0 && !d.HasMetadata() {
-			return d.found() // all earlier starts were refused, and have fixed no number
-		}
-		return fmt.Errorf("data directory %s belongs to broker %d, not %d: start with --broker-id %d, or choose another with --data",
-			d.Path, id, d.BrokerID, id)
-	}
-	d.ClusterID, d.BrokerID, d.ID = props["cluster.id"], id, props["directory.id"]
-	d.hasUsers.Store(props.hasUsers())
-	if format == FormatJournal || props["journal"] == "true" {
-		d.journalFormat = max(format, Format7)
-	}
-	if format >= FormatRemovals {
-		d.lasting = format
-	}
-	if lasting, err := strconv.Atoi(props["lasting.format"]); err == nil {
-		d.lasting = lasting
-	}
-	if format == FormatCluster && d.ID == "" {
-		return fmt.Errorf("%s is damaged: it names no directory.id; restore it from a backup, or choose another data directory with --data", path)
-	}
-	return nil
-}
-
 // ownNames are the directories in which the server and the shipped plugins write and delete. "adopt" is not among them:
 // people fill it, perhaps before the first start.
 var ownNames = []string{
@@ -380,112 +280,6 @@ func holdsPID(f vfs.File) bool {
 	b := make([]byte, 32)
 	n, _ := f.ReadAt(b, 0) // io.EOF: the file is shorter than b
 	return n < len(b) && len(bytes.Trim(b[:n], "0123456789\n\x00")) == 0
-}
-
-// found writes the identity of a new directory.
-func (d *Dir) found() error {
-	if d.ClusterID = RandomID(); d.BrokerID == AnyBroker {
-		d.BrokerID = 1
-	}
-	return d.writeIdentity(false)
-}
-
-func (d *Dir) writeIdentity(hasUsers bool) error {
-	format, id := FormatAlone, ""
-	if d.ID != "" {
-		format, id = FormatCluster, "directory.id="+d.ID+"\n"
-	}
-	if hasUsers {
-		format = FormatUsers
-	}
-	if d.journalFormat != 0 {
-		format = max(d.journalFormat, d.lasting)
-		id += fmt.Sprintf("users=%t\njournal=true\nlasting.format=%d\n", hasUsers, d.lasting)
-	} else if d.lasting != 0 {
-		format = d.lasting
-		id += fmt.Sprintf("users=%t\njournal=false\n", hasUsers)
-	}
-	if d.IsEphemeral() {
-		id += "ephemeral=true\n"
-	}
-	return d.WriteFile(propertiesName, fmt.Sprintf("format=%d\ncluster.id=%s\nbroker.id=%d\n%s", format, d.ClusterID, d.BrokerID, id))
-}
-
-// HasUsers reports whether MarkUsers was ever called for the directory.
-func (d *Dir) HasUsers() bool { return d.hasUsers.Load() }
-
-// MarkUsers changes the format to FormatUsers.
-func (d *Dir) MarkUsers() error {
-	d.marking.Lock()
-	defer d.marking.Unlock()
-	if d.HasUsers() {
-		return nil
-	}
-	err := d.writeIdentity(true)
-	d.hasUsers.Store(err == nil)
-	return err
-}
-
-// HasRaised reports whether Raise has reached a format.
-func (d *Dir) HasRaised(format int) bool {
-	d.marking.Lock()
-	defer d.marking.Unlock()
-	return d.lasting >= format
-}
-
-// Raise changes the format to FormatRemovals or a later one, unless it is higher.
-func (d *Dir) Raise(format int) error {
-	d.marking.Lock()
-	defer d.marking.Unlock()
-	before := d.lasting
-	if before >= format {
-		return nil
-	}
-	d.lasting = format
-	err := d.writeIdentity(d.HasUsers())
-	if err != nil {
-		d.lasting = before
-	}
-	return err
-}
-
-// HasJournal reports whether the journal is marked as in use, also by an earlier process.
-func (d *Dir) HasJournal() bool {
-	d.marking.Lock()
-	defer d.marking.Unlock()
-	return d.journalFormat != 0
-}
-
-// MarkJournal raises the format to Format7, or lowers it again.
-func (d *Dir) MarkJournal(inUse bool) error {
-	if inUse {
-		return d.setJournalFormat(Format7)
-	}
-	return d.setJournalFormat(0)
-}
-
-// MarkLargeJournal raises the format to Format8 until the next call of MarkJournal.
-func (d *Dir) MarkLargeJournal() error { return d.setJournalFormat(Format8) }
-
-func (d *Dir) setJournalFormat(format int) error {
-	d.marking.Lock()
-	defer d.marking.Unlock()
-	d.journalFormat = format
-	return d.writeIdentity(d.HasUsers())
-}
-
-// Join makes the directory that of a broker in a cluster. It gets an ID if it has none.
-func (d *Dir) Join(clusterID string, brokerID int) error {
-	d.marking.Lock()
-	defer d.marking.Unlock()
-	if d.ID != "" && d.ClusterID == clusterID && d.BrokerID == brokerID {
-		return nil
-	}
-	if d.ID == "" {
-		d.ID = RandomID()
-	}
-	d.ClusterID, d.BrokerID = clusterID, brokerID
-	return d.writeIdentity(d.HasUsers())
 }
 
 // WriteFile replaces a small file in the directory durably.

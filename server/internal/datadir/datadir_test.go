@@ -2,7 +2,6 @@ package datadir
 
 import (
 	"context"
-	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -104,42 +103,5 @@ func TestOpenLeavesNothingInARefusedDirectory(t *testing.T) {
 	}
 	if _, err := os.Lstat(filepath.Join(dir, "LOCK")); !os.IsNotExist(err) {
 		t.Errorf("LOCK stays in the directory: %v", err)
-	}
-}
-
-func TestJournalRaisesTheFormatOnlyWhileItIsInUse(t *testing.T) {
-	dir := t.TempDir()
-	for _, step := range []struct {
-		change         func(d *Dir) error
-		format         string
-		users, journal bool
-	}{
-		{func(d *Dir) error { return d.MarkJournal(true) }, "format=7", false, true},
-		{(*Dir).MarkLargeJournal, "format=8", false, true},
-		{func(d *Dir) error { return d.MarkJournal(true) }, "format=7", false, true},
-		{(*Dir).MarkLargeJournal, "format=8", false, true},
-		{func(d *Dir) error { return d.MarkJournal(false) }, "format=1", false, false},
-		{func(d *Dir) error { return errors.Join(d.MarkJournal(true), d.MarkUsers()) }, "format=7", true, true},
-		{func(d *Dir) error { return d.MarkJournal(false) }, "format=3", true, false},
-		{func(d *Dir) error { return errors.Join(d.MarkJournal(true), d.Raise(FormatRemovals)) }, "format=7", true, true},
-		{func(d *Dir) error { return d.MarkJournal(false) }, "format=5", true, false},
-		{(*Dir).MarkLargeJournal, "format=8", true, true},
-		{func(d *Dir) error { return d.Raise(FormatKafka) }, "format=8", true, true},
-		{func(d *Dir) error { return d.MarkJournal(false) }, "format=6", true, false},
-		{func(d *Dir) error { return d.Raise(FormatKafka) }, "format=6", true, false},
-		{func(d *Dir) error { return d.Raise(FormatRemovals) }, "format=6", true, false},
-		{func(d *Dir) error { return errors.Join(d.Raise(Format8), d.MarkJournal(true)) }, "format=8", true, true},
-	} {
-		for _, change := range []func(d *Dir) error{step.change, func(*Dir) error { return nil }} {
-			d, err := Open(context.Background(), vfs.OS(), dir, 1, func(string) {})
-			if err != nil {
-				t.Fatal(err)
-			}
-			err = errors.Join(change(d), d.Close())
-			text, _ := os.ReadFile(filepath.Join(dir, propertiesName))
-			if err != nil || !strings.HasPrefix(string(text), step.format) || d.HasUsers() != step.users || d.HasJournal() != step.journal {
-				t.Fatalf("%v; users %t, journal %t; want %s:\n%s", err, d.HasUsers(), d.HasJournal(), step.format, text)
-			}
-		}
 	}
 }

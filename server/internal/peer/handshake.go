@@ -30,8 +30,6 @@ import (
 //
 // The dialer proves first, so a connecting stranger gets nothing that depends on the secret. A proof covers the first
 // two lines and the TLS session. So it has no use on another connection, and the offer of TLS cannot be removed.
-//
-// A line without a version is from a broker with the earlier handshake, see released.go.
 type hello struct {
 	Identity
 	Version int      `json:"version,omitempty"`
@@ -40,7 +38,6 @@ type hello struct {
 	Relay   bool     `json:"relay,omitempty"`  // the text protocol follows, on behalf of a client
 	Probe   bool     `json:"probe,omitempty"`  // the dialer only asks for the id of the listener
 	Proofs  []string `json:"proofs,omitempty"` // one for each secret of the dialer; one of the listener
-	Proof   string   `json:"proof,omitempty"`  // of the earlier handshake
 
 	Inquiry string `json:"inquiry,omitempty"` // in the first line; see Mesh.Inquire
 	Reply   string `json:"reply,omitempty"`   // to the inquiry, in the last line
@@ -61,15 +58,15 @@ const (
 
 // Trust decides which connections count as those of brokers.
 type Trust struct {
-	Secrets [][]byte       // the current one, and during a change the old one
-	TLS     *transport.TLS // nil: this broker has none
-	// Released reports whether the cluster may still have brokers with the earlier handshake. nil: it has none.
-	Released func() bool
+	Secrets  [][]byte       // the current one, and during a change the old one
+	TLS      *transport.TLS // nil: this broker has none
+	LevelMin int            // the lowest level that another broker must support
 }
 
 // Reasons for a refusal.
 const (
 	otherSecret = "it has another secret; use the same cluster.secret_file for all brokers, and cluster.old_secret_file to change it"
+	tooOld      = "one broker is older than 0.7.0, and cannot run beside the other; stop it and upgrade it"
 	needsTLS    = "one broker requires TLS and the other has none; give both a tls.cert_file, or set tls.allow_plain until they have"
 )
 
@@ -180,8 +177,8 @@ func (h *handshake) greet(to target) error {
 		return fmt.Errorf("%w: there is broker %d of cluster %.40s", ErrRefused, other.Broker, other.Cluster)
 	case h.TLS.IsRequired() && !other.TLS:
 		return fmt.Errorf("%w: %s", ErrRefused, needsTLS)
-	case other.Version == 0:
-		return h.greetReleased(&other)
+	case other.Level < h.LevelMin:
+		return fmt.Errorf("%w: %s", ErrRefused, tooOld)
 	}
 	host, _, _ := net.SplitHostPort(to.address) // it was dialled
 	if err := h.startTLS(&other, func(c *transport.Conn) error { return c.Connect(h.TLS.ForBroker(host)) }); err != nil {
@@ -211,10 +208,10 @@ func (h *handshake) accept(args []byte) (first hello, _ error) {
 		return first, errors.Join(errProbed, writeHello(h.nc, &h.me))
 	case first.Cluster != h.me.Cluster:
 		return first, h.refuse(fmt.Sprintf("this broker belongs to cluster %.40s", h.me.Cluster))
-	case h.TLS.IsRequired() && (!first.TLS || first.Version == 0):
+	case h.TLS.IsRequired() && !first.TLS:
 		return first, h.refuse(needsTLS)
-	case first.Version == 0:
-		return first, h.acceptReleased(&first)
+	case first.Level < h.LevelMin:
+		return first, h.refuse(tooOld)
 	}
 	if err := writeHello(h.nc, &h.me); err != nil {
 		return first, err

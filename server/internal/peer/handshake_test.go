@@ -103,8 +103,7 @@ func TestHandshake(t *testing.T) {
 	}
 	cert := ca.Issue(t, testcert.Options{Hosts: []string{"127.0.0.1"}, Usages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
 	plain, optional, required := trusting("s"), withTLS(cert, true, "s"), withTLS(cert, false, "s")
-	upgrading := Trust{Secrets: plain.Secrets, Released: func() bool { return true }}
-	asReleased := strings.NewReplacer(`"version":2,`, "")
+	newer := Trust{Secrets: plain.Secrets, LevelMin: 10}
 	for name, test := range map[string]struct {
 		meeting
 		isTLS   bool
@@ -130,19 +129,8 @@ func TestHandshake(t *testing.T) {
 		"foreign dialer":             {meeting{dialer: withTLS(foreign.Server(t), false, "s"), listener: required}, true, "bad certificate"},
 		"certificate of a client":    {meeting{dialer: withTLS(ca.Client(t, "alice"), false, "s"), listener: required}, true, "bad certificate"},
 
-		"one has seen the level rise": {meeting: meeting{dialer: upgrading, listener: plain}},
-		"released":                    {meeting: meeting{dialer: upgrading, listener: upgrading, edit: asReleased}},
-		"released, another secret": {
-			meeting{dialer: upgrading, listener: Trust{Secrets: trusting("a").Secrets, Released: upgrading.Released}, edit: asReleased},
-			false, "another secret",
-		},
-		"released dialer, too late":   {meeting{dialer: upgrading, listener: plain, edit: asReleased}, false, "versions before 0.3.0"},
-		"released listener, too late": {meeting{dialer: plain, listener: upgrading, edit: asReleased}, false, "versions before 0.3.0"},
-		"released relay":              {meeting{dialer: upgrading, listener: upgrading, relay: true, edit: asReleased}, false, "versions before 0.3.0"},
-		"relay to a released broker": {
-			meeting{dialer: upgrading, listener: upgrading, relay: true, edit: strings.NewReplacer(`"version":2,`, "", `,"relay":true`, "")},
-			false, "earlier version",
-		},
+		"old dialer":   {meeting{dialer: plain, listener: newer}, false, "older than 0.7.0"},
+		"old listener": {meeting{dialer: newer, listener: plain}, false, "older than 0.7.0"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			isTLS, dialed, accepted := test.run(t)

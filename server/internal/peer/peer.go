@@ -9,8 +9,7 @@
 //
 // Links and relays begin with the handshake in handshake.go, in plain text on the client port. It starts TLS if
 // both sides have it; then the dialer proves the secret, and only then the listener. A relay returns to front/text as a
-// connection that may name its client. Below level 4, a broker uses the earlier handshake (released.go) and relays
-// without one, but only with brokers that know no other (cluster/trust.go).
+// connection that may name its client.
 //
 // # Silence
 //

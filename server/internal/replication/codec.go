@@ -196,8 +196,7 @@ func firstRun(batches []byte, from record.Offset) (logio.WriteGroup, error) {
 			return g, errInsideBatch
 		}
 		if b.BaseOffset() != g.Next {
-			return g, fmt.Errorf("the leader's log continues at offset %d and not at %d; a leader of an earlier version cannot replicate gaps",
-				b.BaseOffset(), g.Next)
+			return g, fmt.Errorf("the leader's log continues at offset %d and not at %d", b.BaseOffset(), g.Next)
 		}
 		g.Bytes, g.Next, g.MaxTimestamp = batches[:len(g.Bytes)+size], b.NextOffset(), max(g.MaxTimestamp, b.MaxTimestamp())
 		rest = rest[size:]

@@ -20,20 +20,19 @@ import (
 // description describes an open replica. It is the answer to peer.KindReplica, whose body is a question. Both are
 // JSON. An empty answer means that there is no open replica.
 type description struct {
-	Broker        int32         `json:"broker"`
-	Incarnation   int64         `json:"incarnation"`
-	Epoch         record.Epoch  `json:"epoch"` // the highest that it knows
-	LastEpoch     record.Epoch  `json:"last_epoch"`
-	End           record.Offset `json:"end"`
-	HighWatermark record.Offset `json:"high_watermark"`
-	// Earlier versions do not send the following.
+	Broker         int32         `json:"broker"`
+	Incarnation    int64         `json:"incarnation"`
+	Epoch          record.Epoch  `json:"epoch"` // the highest that it knows
+	LastEpoch      record.Epoch  `json:"last_epoch"`
+	End            record.Offset `json:"end"`
+	HighWatermark  record.Offset `json:"high_watermark"`
 	Start          record.Offset `json:"start"`
 	LastEpochStart record.Offset `json:"last_epoch_start"`
 	PriorEpoch     record.Epoch  `json:"prior_epoch"`  // of the record before LastEpochStart
 	IntactStart    bool          `json:"intact_start"` // see local.lostStart
 	DiskTrouble    bool          `json:"disk_trouble,omitempty"`
 	Unfit          bool          `json:"unfit,omitempty"`       // see Topic.IsUnfit and Options.IsConnected
-	TakesStart     bool          `json:"takes_start,omitempty"` // also from a replica that does not lead yet
+	TakesStart     bool          `json:"takes_start,omitempty"` // always true; release 0.7.0 needs it to wait for a next leader
 
 	IsGone bool `json:"gone,omitempty"` // see local.isGone; only Broker is set too
 
@@ -44,7 +43,7 @@ type description struct {
 // question asks for the description of a replica.
 type question struct {
 	catalog.PartID
-	KnowsGone bool `json:"knows_gone,omitempty"` // earlier versions would take description.IsGone for an empty log
+	KnowsGone bool `json:"knows_gone,omitempty"` // always true; release 0.7.0 reports IsGone only then
 }
 
 // errGone is errNotOpen for a replica that has no records to offer, because its log is missing or quarantined.
@@ -147,7 +146,7 @@ func (m *Manager) serveDescription(r *peer.Request) {
 		seesAssignments := slices.Contains(d.part.assignment.Load().InSync, d.self)
 		l.Unfit = !seesAssignments || !m.opt.IsConnected() || isUnfit != nil && isUnfit()
 		text, _ = json.Marshal(l) // numbers: this cannot fail
-	} else if p := m.part(q.PartID); p != nil && q.KnowsGone && p.local.isGone.Load() {
+	} else if p := m.part(q.PartID); p != nil && p.local.isGone.Load() {
 		text, _ = json.Marshal(description{Broker: m.opt.Broker, IsGone: true})
 	}
 	r.Answer(text)

@@ -58,7 +58,7 @@ func (m *Manager) electEarly(ctx context.Context) {
 		silence := m.silence()
 		hasSuspects := len(all) > 0 || slices.ContainsFunc(m.otherBrokers(), silence.Suspects)
 		pause = time.Hour
-		if !hasSuspects || !m.opt.ElectsEarly() {
+		if !hasSuspects {
 			continue
 		}
 		pause = tickMax // for changes that have met a conflict, or were not permitted yet

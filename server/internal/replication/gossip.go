@@ -21,7 +21,7 @@ type gossipCursor struct {
 	Changes     uint64 `json:"changes"`
 }
 
-// gossipAnswer has the assignments that have changed after a cursor. Earlier versions send an empty answer instead.
+// gossipAnswer has the assignments that have changed after a cursor.
 type gossipAnswer struct {
 	Parts []catalog.StoredPart `json:"parts"`
 	Next  gossipCursor         `json:"next"`

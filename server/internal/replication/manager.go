@@ -39,14 +39,12 @@ type Options struct {
 	// HasProcess reports whether a broker without a session still runs, as a paused or starting broker does.
 	HasProcess func(ctx context.Context, broker int32) bool
 	// SaveCopy returns nil when the broker's copy of the metadata has all earlier changes.
-	SaveCopy       func(ctx context.Context) error
-	ElectsEarly    func() bool            // the level of the cluster permits it
-	DetectsSilence func() bool            // the level of the cluster permits it; earlier versions send too few heartbeats
-	Meshes         func() []*peer.Mesh    // all connections with other brokers
-	IsConnected    func() bool            // with all running brokers; otherwise this one gets no leadership for balance
-	Survey         func() *replica.Survey // nil result: no disk is slow; see Manager.Resurvey
-	FollowerFetch  bool                   // Kafka's clients may read from followers
-	Logger         *slog.Logger
+	SaveCopy      func(ctx context.Context) error
+	Meshes        func() []*peer.Mesh    // all connections with other brokers
+	IsConnected   func() bool            // with all running brokers; otherwise this one gets no leadership for balance
+	Survey        func() *replica.Survey // nil result: no disk is slow; see Manager.Resurvey
+	FollowerFetch bool                   // Kafka's clients may read from followers
+	Logger        *slog.Logger
 }
 
 // Timing has the configured times that replication depends on.

@@ -115,21 +115,6 @@ func (m *Manager) Change(ctx context.Context, changes []catalog.PartChange) {
 	m.assignments.commit(ctx, changes...)
 }
 
-// AddReplicas is Change for a cluster whose older brokers ignore targets. It adds the new replicas at once, and only to
-// partitions that this broker leads.
-func (m *Manager) AddReplicas(ctx context.Context, targets []catalog.PartChange) {
-	var changes []catalog.PartChange
-	m.changing.Lock()
-	for _, target := range targets {
-		if c, ok := m.step(target.ID, target.Next, make(map[int32]int)); ok && len(c.Next.Replicas) > len(target.Next.Replicas) {
-			c.Next.Target, c.Next.Origin = nil, nil
-			changes = append(changes, c)
-		}
-	}
-	m.changing.Unlock()
-	m.assignments.commit(ctx, changes...)
-}
-
 // Reload reads all assignments from the metadata store.
 func (m *Manager) Reload(ctx context.Context) error {
 	store, err := m.opt.Store(ctx)

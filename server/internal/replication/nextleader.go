@@ -17,11 +17,11 @@ type nextLeader struct {
 	since   time.Time
 }
 
-// nextLeaderTime limits the wait for a next leader of an earlier version, which ignores the start of the log.
+// nextLeaderTime is the pause between two warnings about a next leader that does not confirm the deletions.
 const nextLeaderTime = 10 * time.Second
 
 // prepareNextLeader reports whether a replica from outside the in-sync set may lead now.
-func (d *driver) prepareNextLeader(next replica.Incarnation, epoch record.Epoch, takesStart bool) bool {
+func (d *driver) prepareNextLeader(next replica.Incarnation, epoch record.Epoch) bool {
 	if d.hasRemovals(next, epoch, d.storedRemovals()) && d.hasStart(next.Broker, epoch, d.trimmedTo()) {
 		return true
 	}
@@ -31,19 +31,14 @@ func (d *driver) prepareNextLeader(next replica.Incarnation, epoch record.Epoch,
 		*waiting = nextLeader{next, epoch, time.Now()}
 	}
 	overdue := time.Since(waiting.since) > nextLeaderTime
-	if overdue && takesStart {
+	if overdue {
 		waiting.since = time.Now()
 	}
 	d.mu.Unlock()
-	if !overdue {
-		return false
-	}
-	if takesStart {
+	if overdue {
 		d.part.log.Warn("the next leader has not confirmed the last deletions", "leader", next.Broker, "do", "check its disk, or stop it")
-		return false
 	}
-	d.part.log.Warn("the next leader is too old to confirm the last deletions; their records may return", "leader", next.Broker)
-	return true
+	return false
 }
 
 // refuseOrPassStart answers a fetch that the state machine has refused. The next leader gets the start, as committed.

@@ -249,7 +249,7 @@ func (d *driver) verify(a *assignment) bool {
 	if best.Epoch == a.Epoch { // otherwise a former leader can still make it truncate
 		next := replica.Incarnation{Broker: best.Broker, Number: best.Incarnation}
 		_, ready := a.Entry(next.Broker)
-		ready = ready || d.prepareNextLeader(next, a.Epoch, best.TakesStart)
+		ready = ready || d.prepareNextLeader(next, a.Epoch)
 		if !ready {
 			return false
 		}

@@ -17,11 +17,6 @@ func (m *Manager) detectSilence(ctx context.Context) {
 	if m.opt.Silence == 0 {
 		return
 	}
-	for !m.opt.DetectsSilence() { // the level never falls
-		if !backoff.AwaitTick(ctx, tickMax) {
-			return
-		}
-	}
 	limit := int((m.opt.Silence + peer.HeartbeatEvery - 1) / peer.HeartbeatEvery)
 	for backoff.AwaitTick(ctx, peer.HeartbeatEvery) {
 		poll := replica.Poll{Senders: make(map[int32]bool), Others: m.otherBrokers(), Limit: limit}

@@ -111,9 +111,6 @@ func (a backupAdmin) backupList(ctx context.Context) (backup.List, error) {
 		u := *stored
 		u.Mirror = ""              // a restored user follows no cluster
 		text, _ := json.Marshal(u) // texts and numbers: this cannot fail
-		if u.Level7Feature() != "" {
-			text = backup.WrapUser(text)
-		}
 		list.Users = append(list.Users, text)
 	}
 	return list, nil
@@ -165,7 +162,7 @@ func (a backupAdmin) restore(ctx context.Context, r request.Restore) (any, *errc
 	case mirroring.StepRemove:
 		return mirrorStep(ctx, &r, a.mirrorRemoval)
 	case mirroring.StepGroups:
-		return mirrorStep(ctx, &r, a.followGroups)
+		return mirrorStep(ctx, &r, a.svc.opt.Groups.Follow)
 	case mirroring.StepReport:
 		return mirrorStep(ctx, &r, a.svc.mirrors.store)
 	case mirroring.StepLink:
@@ -185,20 +182,23 @@ func (a backupAdmin) checkRestore(ctx context.Context, r *request.Restore) (any,
 		return nil, err
 	}
 	isOpen := len(plan.Users) > 0 && a.svc.users.Load().IsEmpty()
-	if isOpen && (!plan.Protects || a.broker.Levels().Check(broker.Level11, "") != nil) {
+	if isOpen && (!plan.Protects || a.broker.Levels().Check("") != nil) {
 		return nil, errcode.New(errcode.NotSupported, "the backup has users and this server has none, so everybody could read the restored records",
 			"first add an administrator, or upgrade trunkline and all brokers; --no-users leaves the users out")
 	}
 	if err := a.checkPlan(ctx, &plan); err != nil || plan.Level == 0 && !plan.Warn && !isOpen {
 		return "", err
 	}
-	result := backup.RestoreCheck{Level: broker.Level11, IsOpen: isOpen}
+	result := backup.RestoreCheck{Level: broker.Level, IsOpen: isOpen}
 	for i := range plan.Topics {
 		if set, _ := a.restoredSettings(&plan.Topics[i]); plan.Warn { // checkPlan has accepted the settings
 			result.Warnings = append(result.Warnings, a.broker.Restores().Warnings(ctx, &plan.Topics[i], &set)...)
 		}
 	}
-	return result, a.broker.Levels().Check(plan.Level, "this backup")
+	if plan.Level > broker.LevelMin {
+		return result, a.broker.Levels().Check("this backup")
+	}
+	return result, nil
 }
 
 func (a backupAdmin) checkPlan(ctx context.Context, plan *backup.RestorePlan) *errcode.Error {
@@ -373,9 +373,6 @@ func (a backupAdmin) addUsers(ctx context.Context, r *request.Restore, users []j
 			existing = keptHolder(newest, u.Name)
 			if existing != nil {
 				return nil, errcode.New(errcode.UserExists, "it exists", "")
-			}
-			if u.ID != "" {
-				return u, a.broker.Levels().Prepare(broker.Level7, userIDFeature)
 			}
 			return u, nil
 		})

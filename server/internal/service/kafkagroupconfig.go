@@ -12,7 +12,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 )
 
@@ -117,11 +116,6 @@ func (a groupAdmin) storedGroupSettings(ctx context.Context, name string) (_ map
 		return nil, false, err
 	}
 	stored, err := a.svc.opt.Groups.ConfigureKafka(ctx, coordinator.KafkaChange{Name: name, DryRun: true})
-	if stored.Settings == nil && stored.KafkaSettings != (group.KafkaSettings{}) { // from a coordinator with an earlier version
-		set := group.DefaultSettings()
-		set.Kafka = stored.KafkaSettings
-		return set.Text(), false, err
-	}
 	set, _ := group.ParseSettings(stored.Settings)
 	return stored.Settings, set.CheckShareConsumers(name) == nil, err
 }
@@ -211,5 +205,5 @@ func (a groupAdmin) authorizeShareSettings(ask *coordinator.KafkaChange) *errcod
 			return err
 		}
 	}
-	return a.broker.Levels().Check(broker.Level9, coordinator.ShareFeature)
+	return nil
 }

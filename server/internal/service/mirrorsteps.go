@@ -17,7 +17,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -33,19 +32,6 @@ func mirrorStep[B, A any](ctx context.Context, r *request.Restore, handle func(c
 	ctx, cancel := context.WithTimeout(ctx, mirrorStepTimeout)
 	defer cancel()
 	return handle(ctx, body)
-}
-
-// followGroups checks the level for share groups here, because a coordinator with an earlier version would not.
-func (a backupAdmin) followGroups(ctx context.Context, from mirroring.Groups) (kept []string, _ *errcode.Error) {
-	for _, g := range from.Groups {
-		if !coordinator.IsShareCopy(&g) {
-			continue
-		}
-		if fault := a.broker.Levels().Check(broker.Level9, "the copy of share group "+g.Name); fault != nil {
-			return nil, fault
-		}
-	}
-	return a.svc.opt.Groups.Follow(ctx, from)
 }
 
 func (a backupAdmin) mirroredTopics(ctx context.Context, name string) ([]mirroring.Copy, *errcode.Error) {

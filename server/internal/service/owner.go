@@ -7,7 +7,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
@@ -28,16 +27,14 @@ func (s *Service) ActingUser(reference string) string {
 	return s.users.Load().Resolve(cmp.Or(reference, access.Local))
 }
 
-const userIDFeature = "a user with an id"
-
-// newUser returns a user that is about to be added. It gets no id while a broker of the cluster would drop that.
+// newUser returns a user that is about to be added. The first user needs no id.
 func (a userAdmin) newUser(users *access.Set, name string) (*access.User, *errcode.Error) {
 	u := &access.User{Name: name}
-	if users.IsEmpty() || a.broker.Levels().Check(broker.Level7, userIDFeature) != nil {
+	if users.IsEmpty() {
 		return u, a.checkFirstUser(users, name)
 	}
 	u.ID = access.NewID(name, datadir.RandomID())
-	return u, a.broker.Levels().Prepare(broker.Level7, userIDFeature)
+	return u, nil
 }
 
 // exportGroup returns a group for a backup.

@@ -1,7 +1,6 @@
 package service
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -103,8 +102,7 @@ func (c *Client) ProducerID(args [][]byte) (string, *errcode.Error) {
 	if !c.May(Produce, Topic(access.InboxPrefix+">")) {
 		return "", access.ErrNoLogin
 	}
-	granted, err := sequence.GrantTo(c.Reference(), args, rand.Uint64()) // the generator is seeded by the operating system
-	return granted, cmp.Or(err, c.broker.Levels().CheckIdempotence())
+	return sequence.GrantTo(c.Reference(), args, rand.Uint64()) // the generator is seeded by the operating system
 }
 
 // NewProducerID returns an id as PRODUCERID does without arguments.

@@ -192,9 +192,6 @@ func (r Route) readConditions(name []byte, rec *record.Record) (*commitlog.Condi
 		err = request.UnknownTopic(name)
 	default:
 		err = p.headers.CheckStream(r.topic.Meta.Name, int(r.topic.Meta.Partitions))
-		if err == nil && len(p.headers.LastOfSubject) > 0 && !r.topic.Set.IsExact() { // an earlier leader would ignore it
-			err = r.client.broker.Levels().Check(broker.RemovalLevel, "an expectation about a subject")
-		}
 	}
 	return &p.conditions, Refusal(err)
 }

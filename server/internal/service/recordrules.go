@@ -145,7 +145,7 @@ func (c *Client) admitBatches(ctx context.Context, t *broker.Topic, sent record.
 	}
 	b.Records, err = rules.Check(ctx, sent)
 	if err == nil && sequence.IsNumbered(sent) && !sent.Transactional() { // a coordinator checks its own producers
-		err = cmp.Or(c.broker.Levels().CheckIdempotence(), c.checkProducer(sent.ProducerID()), c.checkImport(t, sequence.ProducerOf(sent)))
+		err = cmp.Or(c.checkProducer(sent.ProducerID()), c.checkImport(t, sequence.ProducerOf(sent)))
 	}
 	if err != nil {
 		return b, err

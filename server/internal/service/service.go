@@ -187,9 +187,9 @@ func (s *Service) HasService(subject []byte, prefix string) bool {
 	return s.opt.Router.HasService(subject, prefix)
 }
 
-// MayAdvise reports whether an advisory has a subscriber at any broker, and may be sent.
+// MayAdvise reports whether an advisory has a subscriber at any broker.
 func (s *Service) MayAdvise(subject []byte) bool {
-	return s.opt.Router.HasReceiver(subject) && s.opt.Broker.Levels().AllowsAdvisories()
+	return s.opt.Router.HasReceiver(subject)
 }
 
 // CoordinatorPartition says which broker runs some of the consumer groups. A front end passes requests about them on to

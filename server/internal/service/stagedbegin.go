@@ -13,7 +13,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/txnrun"
 	"github.com/trunkline-mq/trunkline/server/internal/txn"
 )
@@ -73,9 +72,6 @@ func (h *Holder) Begin(ctx context.Context, c *Caller, r request.Begin, bytesMax
 		return nil, err
 	}
 	if err := c.svc.checkTransactionTimeout(r.Timeout, errcode.BadArgs); err != nil {
-		return nil, err
-	}
-	if err := c.broker.Levels().Check(broker.Level7, "a transaction"); err != nil {
 		return nil, err
 	}
 	s := &Staged{

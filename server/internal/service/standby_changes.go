@@ -50,9 +50,6 @@ type changeSession struct {
 
 // changes returns when the state differs from the last result, or the wait is over. ctx must end with the connection.
 func (c *Client) changes(ctx context.Context, r request.BackupChanges) (backup.Changes, *errcode.Error) {
-	if fault := c.broker.Levels().Check(broker.Level9, "the source of a standby"); fault != nil {
-		return backup.Changes{}, fault
-	}
 	if c.feed == nil {
 		c.feed = &changeFeed{svc: c.svc, isLocal: c.User() == access.Local}
 		context.AfterFunc(ctx, c.feed.close)
@@ -223,7 +220,7 @@ func (s *Service) describeForStandby() backup.Cluster {
 		ID: s.ClusterID(), Generation: links.Generation, Brokers: s.Addresses(true), Links: links.Links,
 		IsUndecided: s.undecidedMirror(links.Links) != "", HasTopics: b.Topics().HasAny(),
 		HasUsers: !b.Users().Current().IsEmpty(), NowMilli: time.Now().UnixMilli(),
-		TracksTopics: b.Levels().Check(broker.Level10, "") == nil,
+		TracksTopics: true,
 	}
 }
 

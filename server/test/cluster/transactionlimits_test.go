@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -81,48 +80,32 @@ func TestNewIDsAndFirstTransactionsNeedNoMetadataStore(t *testing.T) {
 	}
 }
 
-func TestFirstTransactionInAnOutageNeedsLevel8AndAllBrokers(t *testing.T) {
-	for _, isOld := range []bool{false, true} {
-		sim.Run(t, func(t *testing.T) {
-			p := startTransactor(t, testcluster.Options{}, false)
-			c := p.cluster
-			c.CreateTopic("a", "partitions=1")
-			c.WaitReplicated()
-			running := c.Brokers[:2]
-			if isOld {
-				for _, b := range slices.Backward(c.Brokers) {
-					b.Stop()
-				}
-				sim.SetLevel(t, c, 7)
-				for _, b := range running { // the level does not rise without the third
-					b.Start()
-				}
-			}
-			<-time.After(20 * time.Second)
-			if isOld {
-				scenario.AwaitAnswer(t, running[0], "CLUSTER INFO", `"level":7`)
-			}
-			var requests []kmsg.Request
-			for i := range 8 {
-				p.ID = fmt.Sprint("job-", i)
-				p.do(p.Init(time.Hour), nil)
-				requests = append(requests, p.AddPartition("a", 0))
-			}
-			c.Stores[0].Kill()
-			<-time.After(20 * time.Second)
-			if !isOld {
-				c.Brokers[2].Kill()
-			}
-			for _, b := range running {
-				nc, err := c.DialContext(t.Context(), "tcp", b.Kafka)
-				scenario.Must(t, err)
-				k := kafkaconn.New(t, nc)
-				for _, r := range requests {
-					if err := kerr.ErrorForCode(kafkaconn.Code(k.Ask(r))); !kerr.IsRetriable(err) && err != kerr.ConcurrentTransactions {
-						t.Errorf("below level 8: %t: got %v, want a retriable error", isOld, err)
-					}
+func TestFirstTransactionInAnOutageNeedsAllBrokers(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		p := startTransactor(t, testcluster.Options{}, false)
+		c := p.cluster
+		c.CreateTopic("a", "partitions=1")
+		c.WaitReplicated()
+		running := c.Brokers[:2]
+		<-time.After(20 * time.Second)
+		var requests []kmsg.Request
+		for i := range 8 {
+			p.ID = fmt.Sprint("job-", i)
+			p.do(p.Init(time.Hour), nil)
+			requests = append(requests, p.AddPartition("a", 0))
+		}
+		c.Stores[0].Kill()
+		<-time.After(20 * time.Second)
+		c.Brokers[2].Kill()
+		for _, b := range running {
+			nc, err := c.DialContext(t.Context(), "tcp", b.Kafka)
+			scenario.Must(t, err)
+			k := kafkaconn.New(t, nc)
+			for _, r := range requests {
+				if err := kerr.ErrorForCode(kafkaconn.Code(k.Ask(r))); !kerr.IsRetriable(err) && err != kerr.ConcurrentTransactions {
+					t.Errorf("got %v, want a retriable error", err)
 				}
 			}
-		})
-	}
+		}
+	})
 }

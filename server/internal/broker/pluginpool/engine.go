@@ -129,8 +129,7 @@ func (p *Pool) newEngine(store string, d storage.Description) Engine {
 		o.FS = data.FS
 		o.Journal = logdir.JournalOptions{
 			Dir: filepath.Join(data.Path, "logs"), Mark: data.MarkJournal, Marked: data.HasJournal(),
-			GroupMax: int(p.opt.JournalMax), Permitted: p.opt.MayJournal,
-			PermittedLarge: p.opt.MayGrowJournal, MarkLarge: data.MarkLargeJournal,
+			GroupMax: int(p.opt.JournalMax),
 		}
 	}
 	return leases{logdir.NewDir(o), names}

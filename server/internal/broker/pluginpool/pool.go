@@ -51,10 +51,8 @@ type Options struct {
 	ObserveSync  func(took time.Duration) // called after each sync of a log; nil: not at all
 	Logger       *slog.Logger
 
-	// JournalMax is the largest write that shares a sync with other partitions, from the moment at which MayJournal returns true.
-	JournalMax     int64
-	MayJournal     func() bool
-	MayGrowJournal func() bool
+	// JournalMax is the largest write that shares a sync with other partitions.
+	JournalMax int64
 
 	// Admit is called before the metadata store is used, if other brokers may use it too. It is called again after
 	// errors that may disappear.

@@ -28,13 +28,12 @@ import (
 type Attachments struct {
 	tiering *Tiering
 	topics  Topics
-	levels  Levels
 	changer Changer
 }
 
 // Attachments returns the part that changes topics.
 func (tg *Tiering) Attachments(changer Changer) *Attachments {
-	return &Attachments{tiering: tg, topics: tg.topics, levels: tg.opt.Levels, changer: changer}
+	return &Attachments{tiering: tg, topics: tg.topics, changer: changer}
 }
 
 // AttachCheck refuses a topic with this name and these settings, or returns nil. It is called before any change.
@@ -236,7 +235,7 @@ type SyncArgs struct {
 	TopicID   string       `json:"topic_id"`
 	Partition partition.ID `json:"partition"`
 	Tier      catalog.Tier `json:"tier"`              // that the topic must have
-	Release   bool         `json:"release,omitempty"` // the leader completes a release instead; from level 8
+	Release   bool         `json:"release,omitempty"` // the leader completes a release instead
 }
 
 // SyncResult is the answer of a working leader. It is zero if its log continues the bucket.

@@ -60,7 +60,7 @@ func (directLink) Receive(context.Context) error      { return nil }
 
 func withFixture(t *testing.T, test func(f *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &fakeHost{exists: true, level: level8, set: setting.Defaults(), extent: Extent{End: 10}, origins: make([]datadir.Origin, 3)}
+		h := &fakeHost{exists: true, set: setting.Defaults(), extent: Extent{End: 10}, origins: make([]datadir.Origin, 3)}
 		h.set.Tier.IsOn = true
 		h.set.RetentionTime = 0
 		h.meta = catalog.Topic{Name: "t", ID: otherID, State: catalog.Live, Partitions: 2, Epochs: make([]record.Epoch, 2), Settings: h.set.Text()}
@@ -69,7 +69,7 @@ func withFixture(t *testing.T, test func(f *fixture)) {
 		f := &fixture{T: t, fakeHost: h, store: membucket.New(), wait: func(d time.Duration) { <-time.After(d) }}
 		f.metadata = memstore.NewBackend().Connect(memstore.Options{Link: directLink{}})
 		f.tiering = New(Options{
-			StoreOptions: StoreOptions{Store: f.store, DeleteDelay: testDelay}, Topics: h, Cluster: h, Calls: h, Levels: h, Directory: h,
+			StoreOptions: StoreOptions{Store: f.store, DeleteDelay: testDelay}, Topics: h, Cluster: h, Calls: h, Directory: h,
 			Metadata:  func(context.Context) (metadata.Store, error) { return f.metadata, nil },
 			ClusterID: func() string { return "cluster" }, Logger: slog.New(slog.DiscardHandler),
 		})
@@ -183,7 +183,6 @@ func giveAwaySecond(f *fixture) { f.editManifest(1, func(m *manifest.Manifest) {
 func dropTopic(f *fixture)      { f.exists = false }
 func attach(f *fixture)         { f.meta.Tier = AttachedTo(historyID) }
 func closeTopic(f *fixture)     { f.meta.Closed = true }
-func lowerLevel(f *fixture)     { f.level = level7 }
 func loseControl(f *fixture)    { f.isFollower = true }
 func diverge(f *fixture)        { f.syncResult.Mismatch = "other records" }
 func failSync(f *fixture)       { f.syncResult.Failure = "slow bucket" }

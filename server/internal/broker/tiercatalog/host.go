@@ -38,7 +38,6 @@ type Options struct {
 	Topics    Topics
 	Cluster   Cluster
 	Calls     Calls
-	Levels    Levels
 	Metadata  func(ctx context.Context) (metadata.Store, error)
 	ClusterID func() string
 	Directory Directory
@@ -89,18 +88,6 @@ type Calls interface {
 	// Sync calls Attachments.SyncOwn at one broker.
 	Sync(ctx context.Context, broker int32, args SyncArgs) (SyncResult, error)
 }
-
-// Levels refuses features that an earlier version would handle wrongly.
-type Levels interface {
-	Check(level int, feature string) *errcode.Error
-	// Prepare is Check before the feature's state is stored.
-	Prepare(level int, feature string) *errcode.Error
-}
-
-const (
-	level7 = datadir.Format7 // tiered topics
-	level8 = datadir.Format8 // releases, merges with backups, paused retention and trims in a full bucket
-)
 
 // Topics finds the topics that the broker serves.
 type Topics interface {

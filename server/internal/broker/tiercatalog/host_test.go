@@ -31,7 +31,6 @@ type fakeHost struct {
 	led     []LeaderLog
 	check   func(*Served, *setting.Topic, *Change) *errcode.Error
 
-	level                int
 	isFollower, isPaused bool
 	saveErr, syncErr     error
 	syncResult           SyncResult // of partition 1
@@ -119,15 +118,6 @@ func (h *fakeHost) Sync(_ context.Context, _ int32, args SyncArgs) (SyncResult, 
 		return SyncResult{}, nil
 	}
 	return h.syncResult, h.syncErr
-}
-
-func (h *fakeHost) Prepare(level int, feature string) *errcode.Error { return h.Check(level, feature) }
-
-func (h *fakeHost) Check(level int, feature string) *errcode.Error {
-	if level > h.level {
-		return errcode.New(errcode.NotSupported, feature, "")
-	}
-	return nil
 }
 
 func (h *fakeHost) EnsureAttached(_ context.Context, name string, source *Description, set setting.Topic) (*Served, error) {

@@ -11,8 +11,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
-const releaseFeature = "the release of a topic"
-
 // releaseTime is below the silence after which clients give their connection up.
 const releaseTime = time.Minute
 
@@ -55,9 +53,6 @@ func (at *Attachments) release(ctx context.Context, t *Served) error {
 		return err
 	}
 	if err := at.tiering.probe(ctx); err != nil { // with a full or failing bucket, the publishers would stop in vain
-		return err
-	}
-	if err := at.levels.Prepare(level8, releaseFeature); err != nil {
 		return err
 	}
 	closing := func(m *catalog.Topic) {

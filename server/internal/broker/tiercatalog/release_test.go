@@ -24,7 +24,6 @@ func TestReleaseAttachesTopicOnlyAfterAllLeadersConfirm(t *testing.T) {
 		"taken over":    {giveAway, "owned", manifest.ErrForeign},
 		"lost token":    {loseToken, "owned", ErrLost},
 		"full bucket":   {fillStore, "owned", objects.ErrFull},
-		"level 7":       {lowerLevel, "owned", errUnsupported},
 		"growing":       {func(f *fixture) { f.meta.Grow = &partition.Plan{} }, "owned, closed", ErrOvertaken},
 		"upload fails":  {failSync, "owned, closed", errUnavailable},
 		"other records": {diverge, "owned, closed", errUnavailable},

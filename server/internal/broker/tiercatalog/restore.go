@@ -26,8 +26,6 @@ import (
 // A restore after the takeover adds only the records that the bucket lacks, and the groups. A restore before the takeover
 // creates a copy with a history of its own, which the takeover replaces. A restore never changes the owner of a history.
 
-const mergeFeature = "a restore into a topic that was taken over"
-
 // isCopyOf reports whether the topic was restored from a backup of a history, and has another history now.
 func (t *Served) isCopyOf(tierID string) bool {
 	return t.Meta.OriginTier == tierID && t.Meta.Tier.Owner != "" && !t.Meta.IsMerging()
@@ -229,9 +227,6 @@ func setRestoring(isRestoring bool) func(*setting.Topic) *errcode.Error {
 func (at *Attachments) hide(ctx context.Context, t *Served, r *backup.RestoreTopic) error {
 	if t.Meta.Closed {
 		return commitlog.ErrReleased(r.Name)
-	}
-	if err := at.levels.Prepare(level8, mergeFeature); err != nil {
-		return err
 	}
 	return at.changer.Alter(ctx, t, Change{Settings: setRestoring(true), State: func(m *catalog.Topic) {
 		m.Restored = catalog.Restored{Origin: r.Origin, OriginTier: r.TierID}

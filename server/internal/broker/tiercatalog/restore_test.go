@@ -79,7 +79,6 @@ func TestBeginMergeAddsOnlyRecordsThatContinueLog(t *testing.T) {
 		"records since the takeover":     {func(f *fixture) { f.extent.End = 11 }, 15, "[15] [10]", false, nil},
 		"takeover by an earlier version": {func(f *fixture) { f.editManifest(0, func(m *manifest.Manifest) { m.Restarts = nil }) }, 15, "[15] [9]", false, nil},
 		"closed":                         {closeTopic, 15, "", false, errcode.Of(commitlog.ErrReleased("").Code)},
-		"level 7":                        {lowerLevel, 15, "", false, errUnsupported},
 		"offline":                        {goOffline, 15, "", false, errUnavailable},
 	} {
 		runRow(t, name, func(f *fixture) {

@@ -13,9 +13,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
-// Feature is the name of the feature in refusals below level7.
-const Feature = "tiered storage"
-
 const (
 	tieredSegmentBytesMax = 256 << 20
 	// A segment of a tiered topic takes at most this part of its disk, because only closed ones can leave it.

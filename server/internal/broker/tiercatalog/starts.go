@@ -14,8 +14,6 @@ import (
 // Starts implements tier.Starts. It is safe for concurrent use.
 type Starts struct {
 	Owner *Owner
-	// Prepare returns an error if a broker would ignore a start.
-	Prepare func() error
 
 	loads atomic.Int64 // counts those that have begun
 
@@ -55,9 +53,6 @@ func (s *Starts) Of(f tier.Folder, owner string) record.Offset {
 
 // Raise implements tier.Starts.
 func (s *Starts) Raise(ctx context.Context, f tier.Folder, owner string, start record.Offset) error {
-	if err := s.Prepare(); err != nil {
-		return err
-	}
 	for {
 		if err := s.Load(ctx); err != nil {
 			return err

@@ -24,8 +24,6 @@ func TestStartsKeepHighestStartUntilManifestHasIt(t *testing.T) {
 			f.must(f.tiering.tendStarts(f.Context()))
 			f.must(starts.Load(f.Context()))
 			equal(f, "start", starts.Of(folder, "us"), row.want)
-			lowerLevel(f)
-			f.wantError(starts.Raise(f.Context(), folder, "us", 99), errUnsupported)
 		})
 	}
 }

@@ -34,9 +34,6 @@ func (at *Attachments) takeOver(ctx context.Context, a *attachment, r *request.A
 		a.warnings = nil
 		return t, at.changer.Alter(ctx, t, Change{State: setClosed(false), NeedsClosed: true})
 	}
-	if err := at.levels.Prepare(plan.level, takeoverFeature); err != nil { // before an owner is stored
-		return nil, err
-	}
 	owner, err := tg.prepareOwner(ctx, func(string) bool { return false }) // the topic shows that this is the right bucket
 	if err != nil {
 		return nil, err

@@ -45,7 +45,6 @@ func TestTakeOverOwnsTopicOnlyIfLogsContinueBucket(t *testing.T) {
 		"outage discards nothing":    {steps(attach, failSync), discard, "attached", 0, errUnavailable},
 		"copy with writes in flight": {steps(restoreCopy, failSync), plain, "copy", 0, errUnavailable},
 		"copy with new records":      {func(f *fixture) { restoreCopy(f); f.extent.End++ }, plain, "copy", 0, errExists},
-		"copy at level 7":            {steps(restoreCopy, lowerLevel), plain, "copy", 0, errUnsupported},
 		"unrelated topic":            {func(f *fixture) { f.meta.Tier.ID = otherID }, plain, "copy", 0, errExists},
 		"second writer":              {dropTopic, request.Attach{As: "u"}, "missing", 0, errExists},
 		"pending deletion":           {steps(dropTopic, decideDeletion), plain, "missing", 0, errUnavailable},

@@ -13,26 +13,19 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
-const takeoverFeature = "this takeover"
-
 // takeoverPlan has the decisions that precede the first change of a takeover.
 type takeoverPlan struct {
 	topicID         string // of the local topic; empty: there is none
-	level           int
-	isForeign       bool // the last owner is not this cluster as it is now, so the bucket has the newer settings
+	isForeign       bool   // the last owner is not this cluster as it is now, so the bucket has the newer settings
 	pausesRetention bool
 }
 
 // planTakeover refuses a takeover, or adds its effects to a.warnings. It changes nothing. t may be nil.
 func (at *Attachments) planTakeover(ctx context.Context, t *Served, a *attachment, discardLocal bool) (takeoverPlan, error) {
-	plan := takeoverPlan{level: level7, isForeign: at.tiering.owner.Owns(ctx, a.source.Describer, false) != nil}
-	if err := at.levels.Check(level7, Feature); err != nil {
-		return plan, err
-	}
+	plan := takeoverPlan{isForeign: at.tiering.owner.Owns(ctx, a.source.Describer, false) != nil}
 	if err := at.checkUnowned(ctx, a); err != nil {
 		return plan, err
 	}
-	hasLevel8 := at.levels.Check(level8, "") == nil
 	set := a.set
 	if t != nil {
 		plan.topicID = t.Meta.ID
@@ -48,11 +41,10 @@ func (at *Attachments) planTakeover(ctx context.Context, t *Served, a *attachmen
 		if err := checkCopy(ctx, t, &a.source); err != nil {
 			return plan, err
 		}
-		plan.level = level8
 		a.warn("The restored topic %s returns to its original history. Records that were deleted there stay only in the backup.", a.name)
 	}
 	if t != nil && discardLocal {
-		a.warnOfDiscard(hasLevel8)
+		a.warnOfDiscard()
 	}
 	if t != nil {
 		a.warnOfChanges(t.Set.Text(), set.Text())
@@ -60,16 +52,9 @@ func (at *Attachments) planTakeover(ctx context.Context, t *Served, a *attachmen
 	hasExpired := set.RetentionTime > 0 && a.source.HasRecordsBefore(time.Now().Add(-set.RetentionTime))
 	hasLimit := set.RetentionTime > 0 || set.RetentionBytes >= 0
 	mayBeOutdated := plan.isForeign && !a.source.IsReleased
-	plan.pausesRetention = hasLevel8 && (hasExpired || hasLimit && mayBeOutdated)
+	plan.pausesRetention = hasExpired || hasLimit && mayBeOutdated
 	if plan.pausesRetention {
-		plan.level = level8
 		a.warn("The retention of %s pauses, because it could delete old records at once. Check its limits, then run trunkline cluster confirm.", a.name)
-	} else if hasExpired {
-		a.warn("Retention will delete old records of %s at once. It can pause only when all brokers are upgraded. "+
-			"To keep the records, attach the topic and raise retention.time first.", a.name)
-	}
-	if err := at.levels.Check(plan.level, takeoverFeature); err != nil {
-		return plan, err
 	}
 	return plan, nil
 }
@@ -118,13 +103,10 @@ func (a *attachment) warnOfMissing(t *Served, isForeign bool) {
 	}
 }
 
-func (a *attachment) warnOfDiscard(allKeepLogs bool) {
+func (a *attachment) warnOfDiscard() {
 	a.warn("If a local log differs from object storage or has no leader, %s loses the local records of all partitions, its "+
 		"JetStream consumers, and the committed offsets of its groups. Kafka consumers then follow auto.offset.reset. The "+
 		"logs move to the folder %s in the data directories.", a.name, datadir.DiscardedName)
-	if !allKeepLogs {
-		a.warn("Brokers with an earlier version delete these logs instead.")
-	}
 }
 
 func (a *attachment) warnOfChanges(before, next map[string]string) {

@@ -44,12 +44,7 @@ func New(o Options) *Tiering {
 		o.Store = meter
 	}
 	tg := &Tiering{opt: o, meter: meter, topics: o.Topics, cluster: o.Cluster, log: o.Logger, leftovers: NewLeftovers()}
-	tg.starts = &Starts{Prepare: func() error {
-		if fault := o.Levels.Prepare(level8, "a trim while object storage is full"); fault != nil {
-			return fault
-		}
-		return nil
-	}}
+	tg.starts = new(Starts)
 	tg.bucket = tier.NewBucket(tier.Options{
 		Store: o.Store, Budget: o.Budget, DeleteDelay: o.DeleteDelay, Starts: tg.starts,
 		Owns:          func(ctx context.Context, owner string, fresh bool) error { return tg.owner.Owns(ctx, owner, fresh) },

@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
-	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
@@ -20,14 +19,12 @@ import (
 //
 //	Copy | delta | delta | ...
 //
-// Only a Copy of a cluster at deltaLevel is followed by deltas. Saver.Seal leaves none.
+// Saver.Seal leaves no deltas.
 const FileName = "metadata-copy.json.gz"
 
 const (
 	// formatVersion is the version of the Copy's JSON.
 	formatVersion = 1
-	// deltaLevel is the level from which all brokers can read deltas.
-	deltaLevel = datadir.Format7
 	// deltaBytesMin is the room for deltas after a small Copy. A larger one has its own size as room, so the rewrites add a
 	// constant cost to each change.
 	deltaBytesMin = 64 << 10
@@ -61,7 +58,7 @@ func (f *file) save(c *Copy, d *delta) error {
 	f.size = int64(len(packed))
 	f.sizeMax = 0
 	err := f.data.WritePrivate(FileName, string(packed)) // it has the cluster's secret
-	if err == nil && catalog.LevelIn(c.Keys) >= deltaLevel {
+	if err == nil {
 		f.sizeMax = f.size + max(f.size, deltaBytesMin)
 	}
 	return err
@@ -121,9 +118,6 @@ func load(data *datadir.Dir, log *slog.Logger) (*Copy, error) {
 	}
 	if c.V > formatVersion {
 		return nil, fmt.Errorf("%s has version %d, and this server reads up to %d: start a newer version", path, c.V, formatVersion)
-	}
-	if len(packed) > 0 && catalog.LevelIn(c.Keys) < deltaLevel {
-		return nil, errDamaged(path, errors.New("bytes follow its end"))
 	}
 	for len(packed) > 0 {
 		var d delta

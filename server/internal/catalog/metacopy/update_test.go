@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -61,7 +60,7 @@ func (w faultyWatcher) Next(ctx context.Context) ([]metadata.Event, error) {
 	}
 }
 
-func withSaver(t *testing.T, level int, test func(f *fixture)) {
+func withSaver(t *testing.T, test func(f *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		quiet := slog.New(slog.DiscardHandler)
 		data := &datadir.Dir{FS: vfs.OS(), Path: t.TempDir(), ClusterID: "c", ID: "d"}
@@ -78,7 +77,7 @@ func withSaver(t *testing.T, level int, test func(f *fixture)) {
 			f.must(store.Close())
 		})
 		synctest.Wait()
-		f.put("/cluster/level", strconv.Itoa(level))
+		f.put("/cluster/level", "11")
 		test(f)
 	})
 }
@@ -115,7 +114,7 @@ func (f *fixture) put(key, value string, deletes ...string) []byte {
 func (f *fixture) load() (*Copy, error) { return load(f.saver.opt.Data, f.saver.opt.Logger) }
 
 func TestSaveReadsAndWritesOnlyTheChange(t *testing.T) {
-	withSaver(t, deltaLevel, func(f *fixture) {
+	withSaver(t, func(f *fixture) {
 		before := f.put("/users/a", "1")
 		f.wholeReads.Store(0)
 		after := f.put("/users/b", "2", "/users/a")
@@ -126,7 +125,7 @@ func TestSaveReadsAndWritesOnlyTheChange(t *testing.T) {
 }
 
 func TestSaveBoundsTheDeltas(t *testing.T) {
-	withSaver(t, deltaLevel, func(f *fixture) {
+	withSaver(t, func(f *fixture) {
 		var value strings.Builder
 		for range 1000 {
 			value.WriteString(datadir.RandomID())
@@ -135,14 +134,6 @@ func TestSaveBoundsTheDeltas(t *testing.T) {
 			if size := len(f.put("/users/a", value.String())); size > 2*deltaBytesMin {
 				f.t.Fatalf("%d bytes", size)
 			}
-		}
-	})
-}
-
-func TestSaveWritesNoDeltasForEarlierVersions(t *testing.T) {
-	withSaver(t, deltaLevel-1, func(f *fixture) {
-		if rest, err := unpack(f.put("/users/a", "1"), new(Copy)); err != nil || len(rest) > 0 {
-			f.t.Errorf("%d bytes follow the copy: %v", len(rest), err)
 		}
 	})
 }
@@ -156,7 +147,7 @@ func TestSaveIsCompleteAfterAFault(t *testing.T) {
 		"truncated file": func(f *fixture) { f.must(os.Truncate(f.path, 5)) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			withSaver(t, deltaLevel, func(f *fixture) {
+			withSaver(t, func(f *fixture) {
 				fault(f)
 				f.put("/users/a", "1")
 				f.put("/users/b", "2", "/users/a")
@@ -166,7 +157,7 @@ func TestSaveIsCompleteAfterAFault(t *testing.T) {
 }
 
 func TestSaveWaitsBrieflyAndOnceForASilentWatch(t *testing.T) {
-	withSaver(t, deltaLevel, func(f *fixture) {
+	withSaver(t, func(f *fixture) {
 		f.dropsEvents.Store(true)
 		begin := time.Now()
 		f.put("/users/a", "1")
@@ -178,7 +169,7 @@ func TestSaveWaitsBrieflyAndOnceForASilentWatch(t *testing.T) {
 }
 
 func TestSaveHasTheChangesThatASilentWatchHasSkipped(t *testing.T) {
-	withSaver(t, deltaLevel, func(f *fixture) {
+	withSaver(t, func(f *fixture) {
 		f.dropsEvents.Store(true)
 		f.put("/users/a", "1")
 		_, err := f.Commit(f.t.Context(), metadata.Txn{Deletes: []string{"/users/a"}})
@@ -201,7 +192,7 @@ func TestAbandonedFeedPassesNoDeletionsOfAnEmptiedStore(t *testing.T) {
 }
 
 func TestLoadAcceptsOnlyTheDamageOfACrash(t *testing.T) {
-	withSaver(t, deltaLevel, func(f *fixture) {
+	withSaver(t, func(f *fixture) {
 		first := len(f.put("/users/a", "1"))
 		packed := f.put("/users/a", "2")
 		rest, err := unpack(packed[first:], new(delta))

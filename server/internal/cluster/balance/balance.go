@@ -89,7 +89,6 @@ type inputs struct {
 	brokers             string
 	topics, assignments uint64
 	settings            Settings
-	level               int
 	settled             bool
 }
 
@@ -99,8 +98,7 @@ func (in inputs) withoutPartitions() inputs {
 	return in
 }
 
-// Run plans while this broker is the controller, until ctx ends. Below broker.GrowthLevel each leader plans, because an
-// earlier version would not follow a target.
+// Run plans while this broker is the controller, until ctx ends.
 func (b *Balancer) Run(ctx context.Context) {
 	var seen, planned inputs
 	var changed, due, rested time.Time
@@ -109,13 +107,13 @@ func (b *Balancer) Run(ctx context.Context) {
 		state, settings := b.cluster.ClusterState(), *b.settings.Load()
 		now := inputs{
 			fmt.Sprint(brokersOf(state.Members, settings.deadAfter())), b.broker.Topics().Version(),
-			b.cluster.Replicas().Changes(), settings, state.Level, false,
+			b.cluster.Replicas().Changes(), settings, false,
 		}
-		if now.brokers != seen.brokers || now.level != seen.level {
+		if now.brokers != seen.brokers {
 			changed = time.Now()
 		}
 		now.settled, seen = time.Since(changed) > settleTime, now
-		if state.Level >= broker.GrowthLevel && state.Controller != b.broker.ID() || state.Away != nil || b.broker.Peers().RetentionPaused() {
+		if state.Controller != b.broker.ID() || state.Away != nil || b.broker.Peers().RetentionPaused() {
 			b.stalled.Store(new([]string))
 			planned = inputs{}
 			continue
@@ -166,11 +164,8 @@ func (b *Balancer) review(ctx context.Context, even bool) (busy bool, _ error) {
 		return false, err
 	}
 	goal := placement.Repair
-	if even && s.level >= broker.GrowthLevel && !s.isHeld() {
+	if even && !s.isHeld() {
 		goal = placement.Balance
-	}
-	if s.level < broker.GrowthLevel {
-		s.deadAfter = math.MaxInt64
 	}
 	moves, stuck := s.propose(goal)
 	if busy = len(moves) > 0 || slices.ContainsFunc(s.parts, func(p part) bool { return p.Target != nil }); busy { // only now the sizes matter
@@ -178,10 +173,6 @@ func (b *Balancer) review(ctx context.Context, even bool) (busy bool, _ error) {
 		s.plan(goal)
 	} else {
 		s.noteStuck(stuck)
-	}
-	if s.level < broker.GrowthLevel {
-		b.cluster.Replicas().AddReplicas(ctx, s.changes())
-		return busy, nil
 	}
 	b.stalled.Store(new(s.describeStalled()))
 	if n := s.countNew(); n > 0 {

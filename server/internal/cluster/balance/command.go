@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"time"
@@ -54,13 +53,6 @@ func (b *Balancer) try(ctx context.Context, r request.Move, decide func(*snapsho
 	if err != nil {
 		return moves, err
 	}
-	if s.level < broker.GrowthLevel {
-		if s.deadAfter = math.MaxInt64; changes {
-			if err := s.checkLevel(r); err != nil {
-				return moves, err
-			}
-		}
-	}
 	s.usage, s.repeated = b.broker.Meter().ClusterUsage(ctx), repeated
 	hold := s.hold
 	if err := decide(s); err != nil {
@@ -73,7 +65,7 @@ func (b *Balancer) try(ctx context.Context, r request.Move, decide func(*snapsho
 	for i, one := range next {
 		next[i].Removed, next[i].Draining = s.isRemoved(one.ID), !s.isRemoved(one.ID) && s.member(one.ID).Draining
 	}
-	if done, err := catalog.ChangeStates(ctx, s.store, s.roster, next, broker.GrowthLevel); !done {
+	if done, err := catalog.ChangeStates(ctx, s.store, s.roster, next); !done {
 		return moves, cmp.Or(err, error(errOvertaken))
 	}
 	if s.hold != hold {
@@ -107,30 +99,7 @@ func (b *Balancer) freshSnapshot(ctx context.Context, exact bool) (*snapshot, er
 			return nil, err
 		}
 	}
-	s, err := b.snapshot(ctx)
-	if err == nil && s.level < broker.GrowthLevel { // it may have risen a moment ago
-		var c catalog.Cluster
-		c, err = catalog.ReadCluster(ctx, s.store)
-		s.level = c.Level
-	}
-	return s, err
-}
-
-// checkLevel refuses a command while a broker may not know it. A dead broker can be removed, which raises the level.
-func (s *snapshot) checkLevel(r request.Move) error {
-	for _, m := range s.members {
-		switch {
-		case m.Registered && m.Level < broker.GrowthLevel && (r.Action != request.Remove || m.ID != r.Broker):
-			return errcode.New(errcode.NotSupported, fmt.Sprintf("broker %d has a version that cannot move replicas", m.ID), "upgrade all brokers")
-		case !m.Registered && r.Action != request.Remove:
-			return errcode.New(errcode.NotSupported, fmt.Sprintf("broker %d is down, and may have a version that cannot move replicas", m.ID),
-				"upgrade and start it, or remove it")
-		}
-	}
-	if r.Action != request.Remove {
-		return errcode.New(errcode.MetadataUnavailable, "the cluster is still completing its upgrade", "try again")
-	}
-	return nil
+	return b.snapshot(ctx)
 }
 
 // decide plans a request.
@@ -262,7 +231,7 @@ func (s *snapshot) remove(id int32) error {
 	}
 	if names := s.list(func(p *part) bool {
 		inSync := p.InSyncBrokers()
-		return !s.mayRestart(p) && slices.Contains(p.Replicas, id) && len(s.current(p)) == 0 && (slices.Contains(inSync, id) || len(inSync) == 0)
+		return !p.inMemory && slices.Contains(p.Replicas, id) && len(s.current(p)) == 0 && (slices.Contains(inSync, id) || len(inSync) == 0)
 	}); names != "" {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("broker %d may have the last replica of %s", id, names),
 			"nothing was changed; start it and drain it, or start another broker with an in-sync replica; to give the records "+

@@ -14,12 +14,12 @@ import (
 )
 
 // cluster returns a snapshot of three running brokers, with one partition on all of them.
-func cluster(level int) *snapshot {
-	s := &snapshot{level: level, deadAfter: math.MaxInt64}
+func cluster() *snapshot {
+	s := &snapshot{deadAfter: math.MaxInt64}
 	a := catalog.Assignment{Leader: 1, Replicas: []int32{1, 2, 3}}
 	for _, id := range a.Replicas {
 		s.roster = append(s.roster, catalog.Broker{ID: id})
-		s.members = append(s.members, broker.Member{LiveBroker: catalog.LiveBroker{ID: id, Incarnation: 1, Level: broker.GrowthLevel}, Registered: true})
+		s.members = append(s.members, broker.Member{LiveBroker: catalog.LiveBroker{ID: id, Incarnation: 1}, Registered: true})
 		a.ISR = append(a.ISR, catalog.InSync{Broker: id, Incarnation: 1})
 	}
 	s.parts = []part{{Assignment: a, topic: "t", wanted: 3, minInSync: 2, to: a.Replicas}}
@@ -36,34 +36,24 @@ func TestCommandsAreRefusedWithTheirReason(t *testing.T) {
 	}
 	for _, test := range []struct {
 		name    string
-		level   int
 		prepare func(*snapshot)
 		action  request.MoveAction
 		want    string // empty: it is accepted
 	}{
-		{"an earlier version runs", 2, func(s *snapshot) { s.member(2).Level = 2 }, request.Drain, "broker 2 has a version that cannot"},
-		{"an earlier version may return", 2, kill(2), request.Drain, "broker 2 is down, and may have a version"},
-		{"a dead broker is removed below the level", 2, kill(3), request.Remove, ""},
-		{"removal waits for the living", 2, func(s *snapshot) { kill(3)(s); s.member(2).Level = 2 }, request.Remove, "broker 2 has a version that cannot"},
-		{"it is only out of reach", 3, func(s *snapshot) { s.member(3).Down = errors.New("timeout") }, request.Remove, "runs and is not drained"},
-		{"the other copies are down", 3, kill(1, 2, 3), request.Remove, "may have the last replica of t/0"},
-		{"the other copies are behind", 3, func(s *snapshot) {
+		{"a dead broker is removed", kill(3), request.Remove, ""},
+		{"it is only out of reach", func(s *snapshot) { s.member(3).Down = errors.New("timeout") }, request.Remove, "runs and is not drained"},
+		{"the other copies are down", kill(1, 2, 3), request.Remove, "may have the last replica of t/0"},
+		{"the other copies are behind", func(s *snapshot) {
 			kill(3)(s)
 			s.parts[0].ISR = s.parts[0].ISR[2:]
 		}, request.Remove, "may have the last replica of t/0"},
-		{"fewer than min.insync remain", 3, func(s *snapshot) { kill(3)(s); s.parts[0].minInSync = 3 }, request.Remove, "than min.insync of t/0"},
-		{"the others are drained", 3, func(s *snapshot) { s.member(1).Draining, s.member(2).Draining = true, true }, request.Drain, "is the last one"},
+		{"fewer than min.insync remain", func(s *snapshot) { kill(3)(s); s.parts[0].minInSync = 3 }, request.Remove, "than min.insync of t/0"},
+		{"the others are drained", func(s *snapshot) { s.member(1).Draining, s.member(2).Draining = true, true }, request.Drain, "is the last one"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			s, r := cluster(test.level), request.Move{Action: test.action, Broker: 3}
+			s, r := cluster(), request.Move{Action: test.action, Broker: 3}
 			test.prepare(s)
-			var err error
-			if s.level < broker.GrowthLevel {
-				err = s.checkLevel(r)
-			}
-			if err == nil {
-				err = s.decide(r)
-			}
+			err := s.decide(r)
 			if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
 				t.Errorf("got %v, want %q", err, test.want)
 			}
@@ -72,7 +62,7 @@ func TestCommandsAreRefusedWithTheirReason(t *testing.T) {
 }
 
 func TestPlanFillsNoDisk(t *testing.T) {
-	s := cluster(3)
+	s := cluster()
 	s.parts, s.usage = nil, map[int32]broker.Usage{1: {Logs: map[string][]int64{"": {60, 60, 60}}}, 2: {Room: 100}, 3: {Room: 100}}
 	for i := range 3 {
 		s.parts = append(s.parts, part{
@@ -92,7 +82,7 @@ func TestPlanFillsNoDisk(t *testing.T) {
 func TestBrokerWithoutTierGetsNeitherReplicaNorLeadershipOfTieredTopic(t *testing.T) {
 	for name, replicas := range map[string][]int32{"it has no replica": {1, 2}, "it is a follower": {1, 2, 3}} {
 		for _, untiered := range [][]int32{nil, {3}} {
-			s := cluster(broker.GrowthLevel)
+			s := cluster()
 			p := s.parts[0]
 			p.Replicas = replicas
 			p.to = replicas

@@ -9,12 +9,9 @@ import (
 
 // A partition in memory cannot move. But its records have ended with a removed broker, so it begins empty at another one.
 
-// mayRestart reports whether a partition can begin empty at another broker. Earlier versions would not follow it.
-func (s *snapshot) mayRestart(p *part) bool { return p.inMemory && s.level >= broker.Level7 }
-
-// restarted returns the next assignment of such a partition if its broker is removed, and another one can take it.
+// restarted returns the next assignment of a partition in memory if its broker is removed, and another one can take it.
 func (s *snapshot) restarted(p *part) (catalog.Assignment, bool) {
-	if !s.mayRestart(p) || !s.isRemoved(p.Leader) {
+	if !p.inMemory || !s.isRemoved(p.Leader) {
 		return catalog.Assignment{}, false
 	}
 	fit := slices.DeleteFunc(slices.Clone(s.members), func(m broker.Member) bool { return m.Draining || !m.Runs() })

@@ -22,7 +22,6 @@ import (
 type snapshot struct {
 	store     metadata.Store
 	self      replica.Incarnation
-	level     int
 	settings  Settings
 	deadAfter time.Duration
 	roster    []catalog.Broker // as stored
@@ -66,7 +65,7 @@ func (p *part) origin() []int32 {
 
 func (b *Balancer) snapshot(ctx context.Context) (*snapshot, error) {
 	state, self := b.cluster.ClusterState(), b.cluster.Self()
-	s := &snapshot{self: replica.Incarnation{Broker: self.Broker, Number: self.Incarnation}, level: state.Level, settings: *b.settings.Load()}
+	s := &snapshot{self: replica.Incarnation{Broker: self.Broker, Number: self.Incarnation}, settings: *b.settings.Load()}
 	s.deadAfter = s.settings.deadAfter()
 	s.voters = state.Voters
 	if state.Away != nil {

@@ -273,7 +273,7 @@ func (l *Log) call(ctx context.Context, kind peer.Kind, read func(data []byte) e
 // Refresh implements commitlog.Remote.
 func (l *Log) Refresh(ctx context.Context) error { return l.call(ctx, peer.KindState, nil) }
 
-// RefreshAt implements commitlog.Remote. It is a read of no bytes, which earlier versions answer with one batch.
+// RefreshAt implements commitlog.Remote. It is a read of no bytes.
 func (l *Log) RefreshAt(ctx context.Context, off record.Offset) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTime)
 	defer cancel()

@@ -113,11 +113,8 @@ func (m *Monitor) watch(ctx context.Context) {
 	}
 }
 
-// canCompare reports whether the other brokers understand a verdict, and can be a majority.
-func (m *Monitor) canCompare() bool {
-	state := m.cluster.ClusterState()
-	return state.Level >= broker.Level10 && len(state.Members) > 2
-}
+// canCompare reports whether the other brokers can be a majority.
+func (m *Monitor) canCompare() bool { return len(m.cluster.ClusterState().Members) > 2 }
 
 // probe adds a sample, and returns its duration. It returns 0 after a failure, which the writes of logs report better.
 func (m *Monitor) probe(j *judge) time.Duration {

@@ -19,7 +19,6 @@ type Consumer struct {
 		PauseUntil     time.Time `json:"pause_until"`
 		Durable        string    `json:"durable_name"`
 		MemoryStorage  bool      `json:"mem_storage"`
-		PriorityPolicy string    `json:"priority_policy"`
 	} `json:"config"`
 }
 

@@ -6,7 +6,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/txnrun"
 )
 
@@ -37,7 +36,7 @@ func serveExportAll(ctx context.Context, _ *Roster, c *term, _ target) ([]backup
 // or for txnrun.HoldTime, each transaction is either complete in the groups and the logs, or undecided. A job that finishes
 // meanwhile stays in its queue. Call Release also after an error.
 func (r *Roster) Hold(ctx context.Context, id uint64) ([]backup.Group, *errcode.Error) {
-	if fault := r.broker.Levels().Check(broker.Level11, "a backup of topics with transactions or of busy work queues"); fault != nil {
+	if fault := r.broker.Levels().Check("a backup of topics with transactions or of busy work queues"); fault != nil {
 		return nil, fault
 	}
 	partitions := r.Partitions()

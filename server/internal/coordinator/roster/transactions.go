@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/txnrun"
 	"github.com/trunkline-mq/trunkline/server/internal/txn"
@@ -58,17 +57,8 @@ type Transactions struct{ roster *Roster }
 // Transactions returns the way to the transactional ids.
 func (r *Roster) Transactions() Transactions { return Transactions{r} }
 
-const transactionFeature = "a transaction"
-
-func (ts Transactions) checkLevel() *errcode.Error {
-	return ts.roster.broker.Levels().Check(broker.Level7, transactionFeature)
-}
-
 // Find works like Roster.Find.
 func (ts Transactions) Find(ctx context.Context, name string, create bool) (*Partition, *errcode.Error) {
-	if fault := ts.checkLevel(); fault != nil {
-		return nil, fault
-	}
 	return ts.roster.Find(ctx, catalog.TransactionGroup(name), create)
 }
 
@@ -108,7 +98,7 @@ func (ts Transactions) ListOwn(ctx context.Context, idleMax int) ([]txnrun.Info,
 }
 
 func (ts Transactions) list(ctx context.Context, partitions []*Partition, idleMax int) ([]txnrun.Info, *errcode.Error) {
-	if ts.checkLevel() != nil || ts.roster.broker.Groups().Topic() == nil {
+	if ts.roster.broker.Groups().Topic() == nil {
 		return nil, nil
 	}
 	replies, fault := askEach(partitions, func(cp *Partition) ([]txnrun.Info, *errcode.Error) {
@@ -154,9 +144,6 @@ func (r *Roster) ReaderNames(ctx context.Context, topicIDs []string) ([]string, 
 // ClaimTransaction implements txnrun.Host. A single server stores the slot too, because the metadata has no other trace of
 // an id.
 func (cp *Partition) ClaimTransaction(ctx context.Context, name string) *errcode.Error {
-	if fault := cp.roster.broker.Levels().Prepare(broker.Level7, transactionFeature); fault != nil {
-		return fault
-	}
 	if fault := cp.claim(ctx, catalog.SlotOf(catalog.TransactionGroup(name))); fault != nil {
 		return fault
 	}

@@ -318,25 +318,6 @@ func TestKafkaMembersAreRefusedWithTheReason(t *testing.T) {
 	})
 }
 
-func TestKafkaMembersNeedLevel7(t *testing.T) {
-	runKafkaGroup(t, 3, func(g *kafkaGroup) {
-		g.cluster.WaitReplicated()
-		old := g.cluster.Others(g.broker)[0]
-		old.Stop() // the level does not rise without it
-		g.broker.Stop()
-		sim.SetLevel(g.T, g.cluster, 6)
-		g.broker.Start()
-		last := g.cluster.Others(g.broker)[1]
-		last.Stop()
-		last.Start()
-		g.broker = scenario.Coordinator(g.T, g.cluster.Others(old), "billing")
-		res := g.expect(kafkaMember("anna").Heartbeat(), kerr.UnsupportedVersion).(*kmsg.ConsumerGroupHeartbeatResponse)
-		if !strings.Contains(*res.ErrorMessage, "group.protocol=consumer needs version 0.4.0") {
-			g.Error(*res.ErrorMessage)
-		}
-	})
-}
-
 func TestKafkaSubscriptionsCountAgainstTheBudget(t *testing.T) {
 	runKafkaGroup(t, 1, func(g *kafkaGroup) {
 		fill := func() {

@@ -11,7 +11,7 @@ func (c *conn) handleConnect(cmd *line.Command) {
 	if other := c.renewLogin(cmd); err == nil {
 		err = other
 	}
-	if err == nil && ask.Relay && !c.mayRelay() {
+	if err == nil && ask.Relay && !c.fromBroker {
 		err = errNoBroker
 	}
 	if err != nil {

@@ -29,8 +29,7 @@ func (f sessionForwarder) Forward(_ context.Context, _ *service.Caller, to *serv
 	return service.Forwarded{Answer: answeredByRelay{}}
 }
 
-// Forwarder forwards the requests of the other front ends, each on a new relay. Released brokers accept them only as
-// commands.
+// Forwarder forwards the requests of the other front ends, each on a new relay.
 type Forwarder struct{ Peers Peers }
 
 // Forward implements service.Forwarder.

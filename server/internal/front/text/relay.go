@@ -63,11 +63,6 @@ func (c *conn) handOver() {
 
 var errNoBroker = errcode.New(errcode.NotAllowed, "only the brokers of a cluster may connect as a relay", `leave "relay" out of CONNECT`)
 
-// mayRelay reports whether the connection may act for the client of another broker.
-func (c *conn) mayRelay() bool {
-	return c.fromBroker || c.srv.opt.Peers != nil && c.srv.opt.Peers.AllowsReleased() && c.webSocket() == nil
-}
-
 // Dial implements relay.Owner.
 func (c *conn) Dial(ctx context.Context, to relay.Target) (net.Conn, error) {
 	return c.srv.opt.Peers.DialRelay(ctx, to.Broker, to.Address)

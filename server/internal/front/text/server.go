@@ -54,8 +54,6 @@ type Peers interface {
 	Adopt(nc net.Conn, args []byte) (relay net.Conn)
 	// DialRelay returns a connection to another broker for the commands of a client.
 	DialRelay(ctx context.Context, broker int32, address string) (net.Conn, error)
-	// AllowsReleased reports whether relays may come without the handshake, from brokers of earlier versions.
-	AllowsReleased() bool
 	// PassToGroups passes a message for JetStream's API on to the broker that runs its stream. It returns false if that
 	// broker cannot be reached.
 	PassToGroups(broker int32, m *jetstream.Message) bool

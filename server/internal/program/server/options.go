@@ -29,7 +29,6 @@ func (s *Server) brokerOptions(node *cluster.Node) broker.Options {
 	cfg, data := s.cfg, s.data
 	memory := budget.New()
 	memory.SetMax(int64(cfg.Limits.Budget()))
-	hasLevel := func(level int) bool { return node == nil || !node.Joined() || node.ClusterState().Level >= level }
 	o := broker.Options{
 		Budget: memory,
 		Tier:   broker.TierOptions{URL: cfg.Tier.URL, DeleteDelay: cfg.Tier.DeleteDelay},
@@ -38,10 +37,7 @@ func (s *Server) brokerOptions(node *cluster.Node) broker.Options {
 			ThirdParty: thirdParty(cfg), Breaker: pluginpool.Breaker{Crashes: cfg.Plugins.BreakerCrashes, Window: cfg.Plugins.BreakerWindow},
 			SyncParallel: cfg.Storage.SyncParallel, OpenFiles: openFiles(cfg), Reserve: cfg.Storage.Reserve, Memory: cfg.Storage.Memory,
 			JournalMax: cfg.Storage.Journal, ObserveSync: s.writes.ObserveSync,
-			// While a cluster has brokers of a release, an operator must be able to return to it after a crash.
-			MayJournal:     func() bool { return hasLevel(broker.Level7) },
-			MayGrowJournal: func() bool { return hasLevel(broker.Level8) },
-			Waiting:        func(why error) { s.health.isNot(fmt.Sprintf("starting: waiting for the metadata: %v", why)) },
+			Waiting: func(why error) { s.health.isNot(fmt.Sprintf("starting: waiting for the metadata: %v", why)) },
 		},
 		Clock: ageclock.Open(ageclock.Options{
 			Source: s.opt.Clock, FS: data.FS, Logger: s.log,

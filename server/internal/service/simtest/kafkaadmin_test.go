@@ -189,32 +189,6 @@ func TestToolsLiftOnlyDenialsWhoseEffectTheySee(t *testing.T) {
 	})
 }
 
-func TestACLsPrefixesAndSCRAMNeedLevel7(t *testing.T) {
-	sim.Run(t, func(t *testing.T) {
-		c, as := startWithRoot(t)
-		c.Broker(2).Stop() // the level does not rise without it
-		c.Broker(1).Stop()
-		sim.SetLevel(t, c, 6)
-		c.Broker(1).Start()
-		root, admin := as("root", 1), loggedIn(t, c.Broker(1), "root hush")
-		wantAnswer(t, admin, "USER ADD a password=hush", `"name":"a"`)
-		wantAnswer(t, admin, "ACL ADD a consume topic:shop.>", "+OK")
-		wantAnswer(t, admin, "ACL ADD a consume group:shop->", "+OK")
-		for _, request := range []string{
-			"USER ADD a@b password=hush", "ACL ADD a consume topic:shop-> deny=true", "ACL ADD a consume group:shop>", "ACL ADD a kafka:read topic:t",
-			"RESTORE CHECK 0 11\r\n{\"level\":7}",
-		} {
-			wantAnswer(t, admin, request, "needs version 0.4.0")
-		}
-		for _, r := range []kmsg.Request{kafkaconn.CreateACLs("a DENY READ TOPIC LITERAL t"),
-			kafkaconn.SetPassword("b", "x", 4096), kafkaconn.SetPassword("a", "x", 4096)} {
-			wantKafkaAnswer(t, root, r, kerr.InvalidRequest)
-		}
-		wantACLs(t, root, kafkaconn.AllACLs, "a ALLOW READ GROUP PREFIXED shop-", "a ALLOW READ TOPIC PREFIXED shop.")
-		wantAnswer(t, admin, "USER INFO b", "UNKNOWN_USER")
-	})
-}
-
 func TestReassignmentsAreMoves(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		o := scenario.Options(3, "cluster: {move_rate: 64KiB}")

@@ -82,28 +82,6 @@ func TestEachChangeCausesOneAdvisory(t *testing.T) {
 	}
 }
 
-func TestAdvisoriesOfChangesWaitForLevel10(t *testing.T) {
-	sim.Run(t, func(t *testing.T) {
-		c := sim.Start(t, scenario.Options(2))
-		c.Broker(2).Stop() // the level does not rise without it
-		b := c.Broker(1)
-		b.Stop()
-		sim.SetLevel(t, c, 9)
-		b.Start()
-		sub := watch(t, scenario.DialNATS(t, b), "$JS.EVENT.ADVISORY.STREAM.CREATED.*")
-		scenario.Ask(t, b, "TOPIC CREATE early replicas=1", "+OK")
-		if got := advisoriesOf(sub); len(got) > 0 {
-			t.Errorf("got the advisories %v at level 9, want none", got)
-		}
-		c.Broker(2).Start()
-		<-time.After(2 * c.Options.Session) // the controller raises the level meanwhile
-		scenario.Ask(t, b, "TOPIC CREATE late replicas=1", "+OK")
-		if got := advisoriesOf(sub); !slices.Equal(got, []string{"STREAM.CREATED.late"}) {
-			t.Errorf("got the advisories %v at level 10, want one for the new topic", got)
-		}
-	})
-}
-
 func TestDetailedHealthCheckRefusesWrongCredentials(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, scenario.Options(3))

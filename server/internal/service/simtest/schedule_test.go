@@ -296,33 +296,6 @@ func allowSchedulesInMetadata(t *testing.T, c *testcluster.Cluster) {
 	scenario.Must(t, err)
 }
 
-func TestSchedulesNeedLevel7(t *testing.T) {
-	sim.Run(t, func(t *testing.T) {
-		c := sim.Start(t, testcluster.Options{})
-		cfg := scheduling
-		cfg.AllowMsgSchedules = false
-		scenario.CreateStream(t, c.Brokers[0], cfg)
-		c.WaitReplicated()
-		c.Brokers[2].Stop() // the level does not rise without it
-		c.Brokers[0].Stop()
-		sim.SetLevel(t, c, 6)
-		c.Brokers[0].Start()
-		c.Brokers[1].Stop()
-		c.Brokers[1].Start()
-		js, err := scenario.NewJetStream(scenario.DialNATS(t, c.Brokers[0]))
-		scenario.Must(t, err)
-		for _, cfg := range []jetstream.StreamConfig{scheduling, {Name: "NEW", AllowMsgSchedules: true}} {
-			testcluster.Await(t, "the refusal of "+cfg.Name, func() error {
-				_, err := js.CreateOrUpdateStream(t.Context(), cfg)
-				if strings.Contains(fmt.Sprint(err), "allow_msg_schedules needs version 0.4.0") {
-					return nil
-				}
-				return fmt.Errorf("got %w", err)
-			})
-		}
-	})
-}
-
 func TestEnablingSchedulesKeepsOtherSettingsAndListsTheEnd(t *testing.T) {
 	for _, window := range []string{"1d", "0"} {
 		sim.Run(t, func(t *testing.T) {

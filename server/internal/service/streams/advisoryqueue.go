@@ -24,7 +24,6 @@ const advisoriesMax = 100_000
 // advisories sends the advisories of a broker in their order. It is safe for concurrent use.
 type advisories struct {
 	topics *broker.Table
-	levels *broker.Levels
 	router *live.Router
 	log    *slog.Logger
 
@@ -33,7 +32,7 @@ type advisories struct {
 }
 
 func newAdvisories(o Options) *advisories {
-	return &advisories{o.Broker.Topics(), o.Broker.Levels(), o.Router, o.Logger, newBacklog(o.Logger), newBacklog(o.Logger)}
+	return &advisories{o.Broker.Topics(), o.Router, o.Logger, newBacklog(o.Logger), newBacklog(o.Logger)}
 }
 
 // add queues an advisory, if a client subscribes to its subject or a topic records it. It does not block. build returns the
@@ -46,9 +45,6 @@ func (q *advisories) add(name string, build func(context.Context) any) {
 		return
 	}
 	q.unsent.add(func(ctx context.Context) {
-		if isChange && !q.levels.AllowsAdvisories() {
-			return
-		}
 		text, _ := json.Marshal(build(ctx)) // cannot fail for the types of advisories
 		q.router.PublishOnce(&live.Cache{}, &live.Message{Subject: subject, Payload: text})
 		q.unstored.add(func(ctx context.Context) { q.store(ctx, subject, text) })

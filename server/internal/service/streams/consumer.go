@@ -129,7 +129,7 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 // cluster can store the exact values now.
 func (s *Service) wasCut(g *coordinator.StreamConsumer, c *ConsumerConfig) bool {
 	exact := c.settings()
-	return exact.Level11Setting() != "" && g.Settings.Level11Setting() == "" && s.broker.Levels().Check(broker.Level11, "") == nil
+	return exact.Level11Setting() != "" && g.Settings.Level11Setting() == "" && s.broker.Levels().Check("") == nil
 }
 
 // otherStart refuses a deliver policy that contradicts the start of a group that this API has not created.

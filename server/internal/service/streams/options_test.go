@@ -21,7 +21,6 @@ func TestStorageOptionsAreCheckedAndReported(t *testing.T) {
 	set := f.topic().Set
 	expect(t, "reported", configOf(f.topic()).streamStorage, "{file s2 async 1}")
 	expect(t, "topic", fmt.Sprintln(set.Sync, set.SyncEvery, set.Ignored()), "interval 1s [compression=s2 (messages are stored uncompressed)]\n")
-	expect(t, "level 9", set.Stream.Level9Feature(), "persist_mode async")
 	for fields, want := range map[string]int{"": codeInvalidConfig, `"persist_mode":"async"`: 0} {
 		expect(t, "update with "+fields, codeOf(faultIn(f.s.UpdateStream(t.Context(), f.local, streamOf(t, fields)))), want)
 	}

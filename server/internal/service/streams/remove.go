@@ -15,11 +15,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
-// wantsExact reports whether a configuration makes its stream exact. Other streams become so with their first removal.
-func (s *Service) wantsExact(c *StreamConfig) bool {
-	return c.removes() && s.broker.Levels().Check(broker.RemovalLevel, "") == nil
-}
-
 // addsNoLimit reports whether an update has no limits but the present retention.
 func addsNoLimit(t *broker.Topic, c StreamConfig) bool {
 	if c.needsExact() { // such as discard new with the present max_bytes
@@ -45,9 +40,6 @@ func (s *Service) makeExact(ctx context.Context, t *broker.Topic) *Fault {
 	}
 	if t.Set.Tier.IsOn {
 		return Refused("removing single messages or subjects from a tiered stream is", "purge up to a sequence without a subject, or use trunkline topic trim")
-	}
-	if err := s.broker.Levels().Check(broker.RemovalLevel, "removing single messages"); err != nil {
-		return faultOf(err)
 	}
 	s.altering.Lock()
 	defer s.altering.Unlock()

@@ -138,9 +138,6 @@ func (s *Service) mayHaveGroups() bool {
 func (s *Service) checkStream(c *StreamConfig) *Fault {
 	c.setDefaults()
 	fault := c.check()
-	if fault == nil && c.needsExact() {
-		fault = faultOf(s.broker.Levels().Check(broker.RemovalLevel, "a stream with rules for subjects, rollups, times to live or discard new"))
-	}
 	if fault == nil && c.Replicas > 1 && !s.broker.InCluster() {
 		fault = newFault(500, codeReplicas, "replicas > 1 not supported in non-clustered mode")
 	}
@@ -173,7 +170,7 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 		if fault := s.adoptFlows(ctx, client, t); fault != nil {
 			return info, false, fault
 		}
-		lacksExact := s.wantsExact(&c) && t.Set.Stream.Exact != setting.Exact && !t.UsesTransactions()
+		lacksExact := c.removes() && t.Set.Stream.Exact != setting.Exact && !t.UsesTransactions()
 		if lacksExact && client.May(service.Alter, service.Topic(t.Meta.Name)) {
 			_ = s.makeExact(ctx, t) // an earlier version has created it; it works as before meanwhile
 		}
@@ -183,7 +180,7 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 		return info, false, newFault(500, codeInvalidConfig, "stream configuration for create can not be sealed")
 	}
 	stream := storedStream{Created: time.Now().UTC(), Config: c}
-	if s.wantsExact(&c) {
+	if c.removes() {
 		stream.Exact = setting.Exact
 	}
 	if fault := s.admitFlows(client, &stream, new(StreamConfig)); fault != nil {
@@ -236,7 +233,7 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	next.Config = c
 	next.ByDeletion = next.ByDeletion && addsNoLimit(t, c)
 	staysInexact := (t.UsesTransactions() || t.Set.Tier.IsOn) && addsNoLimit(t, c)
-	if next.Exact == "" && s.wantsExact(&c) && !staysInexact {
+	if next.Exact == "" && c.removes() && !staysInexact {
 		next.Exact = setting.ExactStarting
 	}
 	switch now := configOf(t); {

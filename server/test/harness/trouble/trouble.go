@@ -164,7 +164,7 @@ func StartEarly(t *testing.T, start func(testing.TB, testcluster.Options) *testc
 	for _, b := range c.Brokers {
 		testcluster.Await(t, "the cluster elects early", func() error {
 			var info struct{ Level int }
-			if err := b.Query("CLUSTER INFO", &info); err != nil || info.Level < broker.GrowthLevel {
+			if err := b.Query("CLUSTER INFO", &info); err != nil || info.Level < broker.Level {
 				return fmt.Errorf("level %d, %v", info.Level, err)
 			}
 			return nil

@@ -19,7 +19,7 @@ func TestRestoredStreamKeepsAndAcceptsAtomicBatches(t *testing.T) {
 	api(t, dialNATS(source), "STREAM.CREATE.S", `{"name":"S","subjects":["s.>"],"allow_atomic":true}`)
 	send(source, "x: 2 to 2")
 	from.summary("trunkline backup " + dir)
-	to.run("trunkline restore "+dir+" && cat "+other.Data+"/meta.properties", 0, "format=7")
+	to.run("trunkline restore "+dir, 0)
 	send(other, "x: 2 to 4")
 	to.expectMessages("0:a 1:b 2:a 3:b")
 

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bufio"
+	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -11,19 +12,19 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-func TestOnlyNewRulesRaiseTheFormat(t *testing.T) {
+func TestRunWithRulesHasTheFormatOfThePreviousRelease(t *testing.T) {
 	from, to, dir := pair(t)
 	const asRoot = "export TRUNKLINE_USER=root TRUNKLINE_PASSWORD=hush; "
 	_, err := from.Command(patient(t), "USER ADD root admin=true password=hush", nil)
 	must(t, err)
 	backUp := " && trunkline backup " + dir + " && cat " + dir
-	from.run(asRoot+"trunkline user add ann --token && trunkline acl add ann consume 'topic:>'"+backUp+"/runs/000001.json", 0, `{"format":1`)
-	from.run(asRoot+"trunkline acl add ann consume 'topic:pay>' --deny"+backUp+"/runs/000002.json", 0, `{"format":3`, `"users":[[{"name":"ann"`)
+	from.run(asRoot+"trunkline user add ann --token && trunkline acl add ann consume 'topic:>'"+backUp+"/runs/000001.json", 0, `{"format":5`)
+	from.run(asRoot+"trunkline acl add ann consume 'topic:pay>' --deny"+backUp+"/runs/000002.json", 0, `{"format":5`, `"users":[{"name":"ann"`)
 	to.run("trunkline restore "+dir, 0)
 	to.run(asRoot+"trunkline acl ls ann", 0, "topic:pay>")
 }
 
-// withoutLevels passes one connection to a server, and hides the key that the third release ignores.
+// withoutLevels passes one connection to a server, and hides the level of a plan from it.
 func withoutLevels(t *testing.T, server string) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
@@ -49,12 +50,16 @@ func withoutLevels(t *testing.T, server string) string {
 	return listener.Addr().String()
 }
 
-func TestEarlierServerGetsNoStreamWithSchedules(t *testing.T) {
+func TestEarlierServerGetsNoStreamWithManySubjects(t *testing.T) {
 	t.Parallel()
 	source, other := harness.Start(t), harness.Start(t)
 	from, to, dir := connect(t, source.Client), connect(t, other.Client), t.TempDir()
-	api(t, dialNATS(source), "STREAM.CREATE.S", `{"name":"S","subjects":["s.>"],"allow_msg_schedules":true}`)
-	from.run("trunkline topic create plain && trunkline backup "+dir+" && cat "+dir+"/runs/000001.json", 0, `{"format":3`)
+	subjects := `"s.0"`
+	for i := range 100 {
+		subjects += fmt.Sprintf(`,"s.%d"`, i+1)
+	}
+	api(t, dialNATS(source), "STREAM.CREATE.S", `{"name":"S","subjects":[`+subjects+"]}")
+	from.run("trunkline topic create plain && trunkline backup "+dir+" && cat "+dir+"/runs/000001.json", 0, `{"format":6`)
 	restore := "trunkline restore " + dir + " --server "
 	to.run(restore+withoutLevels(t, other.Client), 1, "too old for topic S")
 	to.run(restore+withoutLevels(t, other.Client)+" --topic plain", 0, "Restored 1 topic")

@@ -52,7 +52,7 @@ func TestRemovedMessagesOfEarlierRunsStayRemoved(t *testing.T) {
 	if sum := from.summary("trunkline backup " + dir); sum.Records != 2 || len(sum.Notes) > 0 {
 		t.Errorf("the second run is %+v", sum)
 	}
-	from.run("head -c 12 "+dir+"/runs/000002.json", 0, `{"format":2`)
+	from.run("head -c 12 "+dir+"/runs/000002.json", 0, `{"format":5`)
 	to.run("trunkline restore "+dir, 0)
 	to.expectMessages("0:a=1 2:c=1 4:d=2")
 	if info := api(t, dialNATS(other), "STREAM.INFO.S", ""); !strings.Contains(info, `"messages":3,`) || !strings.Contains(info, `"last_seq":6,`) {

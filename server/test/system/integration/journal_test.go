@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -23,12 +22,10 @@ func TestJournalRestoresRecordsAndIsGoneAfterAStop(t *testing.T) {
 	if got := s.Dial().Ask("TOPIC CREATE t partitions=8"); !strings.HasPrefix(got, "+OK") {
 		t.Fatal(got)
 	}
-	format := func() string {
+	isInUse := func() bool {
 		text, _ := os.ReadFile(filepath.Join(s.Data, "meta.properties"))
-		first, _, _ := strings.Cut(string(text), "\n")
-		return first
+		return strings.Contains(string(text), "journal=true")
 	}
-	isInUse := func() bool { return slices.Contains([]string{"format=7", "format=8"}, format()) } // the journal may have grown
 	history, logs := harness.NewHistory("t"), filepath.Join(s.Data, "logs")
 	var entries []journal.Entry
 	harness.Eventually(t, "the server is killed with entries in its journal", func() bool {
@@ -70,8 +67,8 @@ func TestJournalRestoresRecordsAndIsGoneAfterAStop(t *testing.T) {
 	harness.Eventually(t, "the journal is in use again", isInUse)
 	s.Term()
 	load.End()
-	if _, err := os.Stat(filepath.Join(logs, journal.Name)); !os.IsNotExist(err) || format() != "format=1" {
-		t.Errorf("after a stop: %s, journal: %v", format(), err)
+	if _, err := os.Stat(filepath.Join(logs, journal.Name)); !os.IsNotExist(err) || isInUse() {
+		t.Errorf("after a stop, the mark is %t; journal: %v", isInUse(), err)
 	}
 	if out, err := verify(); err != nil {
 		t.Errorf("log verify: %v\n%s", err, out)

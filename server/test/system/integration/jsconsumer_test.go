@@ -2,8 +2,6 @@ package integration
 
 import (
 	"errors"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -46,23 +44,5 @@ func TestPauseOutlastsAnUpdateAndARestart(t *testing.T) {
 	}
 	if _, err := made.ResumeConsumer(t.Context(), "missing"); !errors.Is(err, jetstream.ErrConsumerNotFound) {
 		t.Errorf("a missing consumer: %v", err)
-	}
-}
-
-func TestNewConsumerSettingsPreventDowngrade(t *testing.T) {
-	t.Parallel()
-	for _, c := range []jetstream.ConsumerConfig{
-		{AckPolicy: jetstream.AckAllPolicy}, {PauseUntil: new(time.Now())}, {DeliverPolicy: jetstream.DeliverLastPerSubjectPolicy, FilterSubject: "S"},
-	} {
-		s := harness.Start(t, "--metadata", "embedded") // a cluster has its level instead
-		_, made := scenario.CreateStream(t, s, jetstream.StreamConfig{Name: "S"})
-		for i, config := range []jetstream.ConsumerConfig{{}, c} {
-			scenario.CreateConsumer(t, made, config)
-			text, err := os.ReadFile(filepath.Join(s.Data, "meta.properties"))
-			if scenario.Must(t, err); strings.Contains(string(text), "format=5") != (i == 1) {
-				t.Errorf("after %+v: %s", config, text)
-			}
-		}
-		s.Kill()
 	}
 }

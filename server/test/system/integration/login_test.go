@@ -187,7 +187,7 @@ func TestUsersOutlastRestartsAndTheirLossAdmitsNoOne(t *testing.T) {
 	scenario.RequestLines(t, s.Dial(), "AUTH root root's hunter2", "-ERR NOT_AUTHENTICATED …") // the configuration still names it
 	logIn(t, s, "heir x")
 	identity, _ := os.ReadFile(filepath.Join(s.Data, "meta.properties"))
-	wantPart(t, string(identity), "format=7\n") // the second user has an id
+	wantPart(t, string(identity), "users=true\n")
 
 	s.Term()
 	if err := os.RemoveAll(filepath.Join(s.Data, "meta")); err != nil {

@@ -60,24 +60,6 @@ func TestEvictionFreesACompletelyFullDisk(t *testing.T) {
 	}
 }
 
-func TestTieringNeedsLevel7(t *testing.T) {
-	run(t, testcluster.Options{}, "", func(t *testing.T, c *tiered) {
-		testcluster.Kill(c.Brokers...)
-		sim.SetLevel(t, c.Cluster, 6)
-		pause(5 * time.Second)
-		b := c.Brokers[0]
-		b.Start() // the level does not rise without the others
-		sim.Start(t, testcluster.Options{Alone: true, Bucket: c.bucket}).CreateTopic("theirs", "tier=on")
-		before := len(c.bucket.Keys(""))
-		for _, request := range []string{"TOPIC ALTER t tier=on", "TOPIC CREATE new tier=on replicas=1", "TIER ATTACH theirs", "TIER TAKEOVER theirs"} {
-			scenario.AwaitAnswer(t, b, request, "needs version 0.4.0")
-		}
-		if keys := c.bucket.Keys(""); len(keys) != before {
-			t.Errorf("the bucket has %q", keys)
-		}
-	})
-}
-
 func TestFollowerEvictsNothingUntilItHasSeenTierOn(t *testing.T) {
 	run(t, testcluster.Options{Session: 20 * time.Second}, "", func(t *testing.T, c *tiered) {
 		leader := c.leader()
