@@ -1,10 +1,10 @@
 package service
 
 import (
-	"maps"
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 
