@@ -3,11 +3,9 @@ package broker
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
@@ -60,12 +58,8 @@ func (h *calledHost) Others() map[int32]int64 {
 	return others
 }
 
-func (h *calledHost) Ask(ctx context.Context, broker int32, q keyplacement.Question) (a keyplacement.Answer, err error) {
-	a, err = callKeys.Ask(ctx, h.peers.cluster, broker, keysArgs{q})
-	if errors.Is(err, errcode.Of(errcode.NotSupported)) { // an earlier version has no sample, and no digests
-		return a, nil
-	}
-	return a, err
+func (h *calledHost) Ask(ctx context.Context, broker int32, q keyplacement.Question) (keyplacement.Answer, error) {
+	return callKeys.Ask(ctx, h.peers.cluster, broker, keysArgs{q})
 }
 
 // storedPerPartition is the number of records at the end of each log whose keys StoredKeys takes.

@@ -32,8 +32,8 @@
 // # Backups
 //
 // clients/cli/backupcmd reads groups, then the ends of the logs (backup.go), then batches with FETCH. A restore
-// creates ordinary topics that Table.Lookup hides (restore.go). Their stored settings have the key restoring,
-// which earlier versions refuse, so no level or format is needed. Batches take the path of PRODUCE, and the leader
+// creates ordinary topics that Table.Lookup hides (restore.go). Their stored settings have the key restoring.
+// Batches take the path of PRODUCE, and the leader
 // checks their offsets (record.KeepOffsets). Empty batches and a trim move a log to its start. Groups get their
 // positions before the topics are served (coordinator/backup.go). Logs that the cleaner may change are read with their
 // removed messages, and checked against its progress afterwards (backupcmd/cleaned.go).

@@ -162,7 +162,7 @@ const applyTime = 2 * time.Second
 // askTime limits the wait for the answers of all other brokers.
 const askTime = time.Second
 
-// askOthers returns the results of a call, by the other brokers that answer in time. Earlier versions may refuse it.
+// askOthers returns the results of a call, by the other brokers that answer in time.
 func askOthers[A, R any](ctx context.Context, ps *Peers, c call.Call[A, R], args A) map[int32]R {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()

@@ -130,11 +130,11 @@ func (pl *Plugins) Auth() auth.Authenticator { return pl.pool.Auth() }
 // Usable returns the plugins that the broker announces.
 func (pl *Plugins) Usable() []string { return pl.pool.Usable() }
 
-// HasStore reports whether a broker may get partitions on a store. Earlier versions announce nothing, and so may. Of a
-// broker that is not registered, only the included stores are known.
+// HasStore reports whether a broker may get partitions on a store. Of a broker that is not registered,
+// only the included stores are known.
 func (m Member) HasStore(name string) bool {
 	return pluginpool.IsShipped(pluginpool.KindStorage, name) ||
-		m.Registered && (m.Plugins == nil || slices.Contains(m.Plugins, pluginpool.KindStorage+"/"+name))
+		m.Registered && slices.Contains(m.Plugins, pluginpool.KindStorage+"/"+name)
 }
 
 // WithoutTier returns the members that have no tier.url. They cannot upload or read evicted records, so they must not

@@ -158,8 +158,8 @@ func moved(ctx context.Context, t *Topic, next nextPlan, keys *partition.Keys) (
 	return keyplacement.CountMoved(from, to), fault
 }
 
-// requireEverywhere starts a partitioner on all running brokers, and returns an error if some lack it. Brokers of
-// earlier versions cannot be asked. Those that do not answer count by what they have announced.
+// requireEverywhere starts a partitioner on all running brokers, and returns an error if some lack it. Brokers that
+// do not answer count by what they have announced.
 func (pt *partitioners) requireEverywhere(ctx context.Context, name string) error {
 	if pluginpool.IsShipped(pluginpool.KindPartitioner, name) {
 		return nil
@@ -182,7 +182,7 @@ func (pt *partitioners) requireEverywhere(ctx context.Context, name string) erro
 			defer mu.Unlock()
 			if answered && fault.Code == errcode.UnknownPlugin {
 				lacking[m.ID] = fault.What
-			} else if ctx.Err() != nil && m.Plugins != nil && !slices.Contains(m.Plugins, plugin.String()) {
+			} else if ctx.Err() != nil && !slices.Contains(m.Plugins, plugin.String()) {
 				lacking[m.ID] = "it is not announced"
 			}
 		})

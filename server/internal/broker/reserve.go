@@ -43,7 +43,7 @@ func (rs Reservations) mayBeElsewhere(ctx context.Context, name string) bool {
 	}
 	for id := range rs.peers.reachable() {
 		short, cancel := context.WithTimeout(ctx, askTime)
-		isReserved, _ := callReserved.Ask(short, rs.peers.cluster, id, topicArgs{name}) // earlier versions refuse it
+		isReserved, _ := callReserved.Ask(short, rs.peers.cluster, id, topicArgs{name}) // of the errors, only a timeout counts
 		isLate := short.Err() != nil
 		cancel()
 		if isReserved || isLate {

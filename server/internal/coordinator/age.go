@@ -96,7 +96,7 @@ func (lt *logTracker) secondsWaited(ctx context.Context, p *commitlog.Partition,
 	if isBounded {
 		return age.Seconds()
 	}
-	reply, _ := p.Ask(ctx, commitlog.Question{Action: commitlog.AskAge, Offsets: []record.Offset{off}}) // earlier versions refuse it
+	reply, _ := p.Ask(ctx, commitlog.Question{Action: commitlog.AskAge, Offsets: []record.Offset{off}}) // after an error, the reply is empty
 	if reply.Age != nil {
 		age, _ = seen.bound(off, min(age, *reply.Age), now)
 	}

@@ -26,7 +26,7 @@ func (m *Mesh) DialRelay(ctx context.Context, broker int32, address string) (net
 }
 
 // Inquire passes a short text to Options.Reply of a broker, and returns the result. It needs no link, and disturbs none,
-// because it is a relay that ends with its handshake. Earlier versions reply with an empty text. The inquiry is sent
+// because it is a relay that ends with its handshake. The inquiry is sent
 // before either side is authenticated, and the reply afterwards.
 func (m *Mesh) Inquire(ctx context.Context, broker int32, address, inquiry string) (string, error) {
 	h, err := m.opt.dial(ctx, target{broker: broker, address: address, relay: true, inquiry: inquiry})

@@ -32,7 +32,7 @@ import (
 //	+------+-------+--------+----------------+-----------+---------+-----------
 //
 // An answer with batches needs no epoch and offset, and has these fields in their place. The ages are those of the
-// segment, in seconds. Earlier versions send zeros and ignore the fields.
+// segment, in seconds.
 //
 //	+-----------------+------------------------+-------------------------+
 //	| throttled bytes | age of the last record | age of the first record |

@@ -66,7 +66,7 @@ func (m *Manager) pollAssignments(ctx context.Context, broker int32, cursor *gos
 	question, _ := json.Marshal(cursor) // numbers: this cannot fail
 	message, err := to.Call(ctx, peer.KindAssignments, question)
 	defer message.Free()
-	if err != nil || len(message.Body) == 0 {
+	if err != nil {
 		return err
 	}
 	var answer gossipAnswer

@@ -28,7 +28,7 @@ import (
 //	+----------+-----------+---------+-------+-----------------+------------------
 //
 // known is the number of truncations of the log that the sender knows, in the leader's process with the number run.
-// removed is the removal.Position of the sender, or empty if it has none. Earlier versions ignore it.
+// removed is the removal.Position of the sender, or empty if it has none.
 //
 // An answer is a byte for the outcome, the state of the partition (see state), and data or a fault as JSON. With
 // outcomeRemoved, an update of the removals and its length in four bytes come between them. In KindMoved it is the rest.
@@ -290,7 +290,7 @@ const (
 	flagLeaderOnly byte = 8   // acks=1
 	flagChains     byte = 16  // in place of conditions: the number of batches, and the chain of each, in four bytes each
 	flagSchedules  byte = 32  // Forwarded.SchedulesChecked; from level 7
-	flagNoRollup   byte = 64  // Forwarded.RollupDenied; earlier versions ignore it
+	flagNoRollup   byte = 64  // Forwarded.RollupDenied
 	flagAtomic     byte = 128 // the conditions are followed by Conditions.Atomic of each record, in two bytes; from level 7
 	conditionBytes      = 16 + 8 + 16
 )

@@ -278,11 +278,7 @@ func (l *Log) RefreshAt(ctx context.Context, off record.Offset) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTime)
 	defer cancel()
 	ask := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(off)), 0)
-	err := l.call(ctx, peer.KindRead, func([]byte) error { return nil }, ask)
-	if errors.Is(err, errcode.Of(errcode.OffsetOutOfRange)) || errors.Is(err, errcode.Of(errcode.Corrupt)) {
-		return l.Refresh(ctx) // of an earlier version
-	}
-	return err
+	return l.call(ctx, peer.KindRead, func([]byte) error { return nil }, ask)
 }
 
 // Ask implements commitlog.Uplink.

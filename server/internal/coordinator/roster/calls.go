@@ -76,7 +76,7 @@ func (t target) partitions() (id, last partition.ID) { return t.Partition, 0 }
 type nameArgs struct {
 	target
 	Name     string   `json:"name,omitempty"`     // of a group or topic
-	Patterns []string `json:"patterns,omitempty"` // of ReadersChange; earlier versions ignore them, and take all subjects
+	Patterns []string `json:"patterns,omitempty"` // of ReadersChange
 }
 
 type importArgs struct {

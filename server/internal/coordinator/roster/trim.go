@@ -23,7 +23,7 @@ type trim struct {
 	TopicID   string       `json:"topic_id"`
 	Partition partition.ID `json:"partition"`
 	Unclean   record.Epoch `json:"unclean,omitempty"`  // of the last unclean election that the sender has seen
-	Patterns  []string     `json:"patterns,omitempty"` // see Roster.Readers; earlier versions ignore them
+	Patterns  []string     `json:"patterns,omitempty"` // see Roster.Readers
 
 	// For the second round: the reply to the first, and the offset below which all records are finished.
 	Term     uint64        `json:"term,omitempty"`

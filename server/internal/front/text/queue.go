@@ -195,8 +195,7 @@ func (q *queueMember) stop(seen []byte) *errcode.Error {
 
 // leaveQueues ends all memberships after the writer has ended. Records that were not sent go to other members.
 func (c *conn) leaveQueues() {
-	// Earlier versions send no address and no "SUB gone=true".
-	innocent := c.down.Load() || c.opt.Relay && c.seen.client.Load().Address != "" && !c.groups.gone
+	innocent := c.down.Load() || c.opt.Relay && !c.groups.gone
 	l := &c.subs
 	l.mu.Lock()
 	all := l.queues

@@ -21,7 +21,7 @@ type Question struct {
 	Action  Action          `json:"action"`
 	Subject []byte          `json:"subject,omitempty"`
 	Offsets []record.Offset `json:"offsets,omitempty"` // ascending
-	// Arrivals are those of a backup, with AskRemove. Earlier versions ignore them.
+	// Arrivals are those of a backup, with AskRemove.
 	Arrivals  []limits.Arrival  `json:"arrivals,omitempty"`
 	Schedules *backup.Schedules `json:"schedules,omitempty"` // like Arrivals
 	Finished  bool              `json:"finished,omitempty"`  // a queue removes the messages by itself

@@ -98,7 +98,7 @@ func (tx *Transactions) Use() {
 }
 
 // beforeAppend notices transactions at a replica that lacks the topic's flag so far. Those of Kafka's producers in an
-// adopted log are all decided, and may be in a cluster with earlier versions.
+// adopted log are all decided.
 func (tx *Transactions) beforeAppend(g *logio.WriteGroup) {
 	for b := range g.Batches {
 		if !b.Transactional() {

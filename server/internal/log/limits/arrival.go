@@ -15,7 +15,7 @@ import (
 // All times are in milliseconds.
 
 // Arrival describes the records from an offset to the next Arrival. They were written between Since and Time, or without
-// Since, not before Time. Earlier versions ignore Since, which only keeps records longer.
+// Since, not before Time.
 type Arrival struct {
 	From  record.Offset `json:"from"`
 	Time  int64         `json:"time"`

@@ -220,8 +220,6 @@ func (s *standby) pollSource(ctx context.Context, parts []string, confirms bool,
 	switch {
 	case fault != nil && fault.Code == errcode.NotAllowed:
 		return fmt.Errorf("the mirror's user needs the permission backup on the cluster at the source: %w", err)
-	case fault != nil && fault.Code == errcode.BadArgs:
-		return fmt.Errorf("the source does not know BACKUP CHANGES; upgrade it to 0.6.0 or later: %w", err)
 	case err != nil:
 		return fmt.Errorf("read the changes of the source: %w", err)
 	case s.source.GroupsError == "":

@@ -252,7 +252,7 @@ func (u *Subscription) Leave() {
 // Stop ends the membership with UNSUB's option seen.
 func (u *Subscription) Stop(seen string) {
 	if r := u.end(); r != nil && !u.session.askLast(r, "UNSUB "+u.sid+" seen="+seen) {
-		_ = r.nc.Close() // an earlier version releases the records when the connection ends
+		_ = r.nc.Close() // the coordinator releases the records when the connection ends
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// Handover is the part of a manifest that only the next owner needs. Earlier versions drop it.
+// Handover is the part of a manifest that only the next owner needs.
 type Handover struct {
 	// Released means that the owner has uploaded all its records, and accepts no more.
 	Released bool `json:"released,omitempty"`
