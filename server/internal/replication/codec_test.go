@@ -33,7 +33,7 @@ func TestFirstRunChecksTheLeadersBatches(t *testing.T) {
 	}{
 		{"none", nil, 10, ""},
 		{"ends with the epoch", slices.Concat(batchAt(10, 1), batchAt(12, 1), batchAt(14, 2)), 14, ""},
-		{"gap", slices.Concat(batchAt(10, 1), batchAt(13, 1)), 0, "gaps"},
+		{"gap", slices.Concat(batchAt(10, 1), batchAt(13, 1)), 0, "continues at offset 13"},
 		{"begins earlier", batchAt(9, 1), 0, "inside a batch"},
 		{"checksum", damaged, 0, "damaged"},
 		{"cut off", batchAt(10, 1)[:70], 0, "damaged"},
