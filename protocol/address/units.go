@@ -3,12 +3,17 @@ package address
 import (
 	"fmt"
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// These hints follow an error in a size or a duration.
+const (
+	bytesHint    = "write a whole number with B, KiB, MiB, GiB or TiB, such as 64KiB"
+	durationHint = "write whole numbers with d, h, m, s or ms, such as 7d or 1h30m"
 )
 
 // outcome says how reading a number with a unit went.
@@ -52,7 +57,7 @@ func (o outcome) describe(text string) string {
 func ParseBytes(s string) (int64, error) {
 	n, f := parseBytes(s)
 	if f != fine {
-		return 0, errcode.New(errcode.BadSetting, fmt.Sprintf("size %q %s", errcode.Clip(s), f.describe(s)), bytesHint(s))
+		return 0, errcode.New(errcode.BadSetting, fmt.Sprintf("size %q %s", errcode.Clip(s), f.describe(s)), bytesHint)
 	}
 	return n, nil
 }
@@ -92,7 +97,7 @@ func parseBytes(s string) (int64, outcome) {
 func ParseDuration(s string) (time.Duration, error) {
 	d, f := parseDuration(s)
 	if f != fine {
-		return 0, errcode.New(errcode.BadSetting, fmt.Sprintf("time %q %s", errcode.Clip(s), f.describe(s)), durationHint(s))
+		return 0, errcode.New(errcode.BadSetting, fmt.Sprintf("time %q %s", errcode.Clip(s), f.describe(s)), durationHint)
 	}
 	return d, nil
 }
@@ -169,65 +174,14 @@ func SettingError(key, value, bounds string) *errcode.Error {
 	every, timed := strings.CutPrefix(value, "interval:")
 	if key == "sync" && timed || strings.HasSuffix(key, ".time") {
 		if _, f := parseDuration(every); f == noUnit || f == unknownUnit {
-			what, hint = f.describe(every), durationHint(every)+": "+hint
+			what, hint = f.describe(every), durationHint+": "+hint
 		}
 	} else if strings.HasSuffix(key, ".bytes") { // which may be plain numbers, too
 		if _, f := parseBytes(value); f == unknownUnit {
-			what, hint = f.describe(value), bytesHint(value)+": "+hint
+			what, hint = f.describe(value), bytesHint+": "+hint
 		}
 	}
 	return errcode.New(errcode.BadSetting, fmt.Sprintf("%s=%s %s", key, errcode.Clip(value), what), hint)
-}
-
-// bytesHint explains how to write a size, with the probably intended one as an example.
-func bytesHint(s string) string {
-	example := respell(s, map[string]string{"B": " b byte bytes", "KiB": "k kb kib", "MiB": "m mb mib", "GiB": "g gb gib", "TiB": "t tb tib"})
-	if _, f := parseBytes(example); f != fine {
-		example = "64KiB"
-	}
-	return "write a whole number with B, KiB, MiB, GiB or TiB, such as " + example
-}
-
-// durationHint is bytesHint for a time span.
-func durationHint(s string) string {
-	example := respell(s, map[string]string{"d": "d day days", "h": "h hr hrs hour hours", "m": "m min mins minute minutes",
-		"s": "s sec secs second seconds", "ms": "ms msec msecs millis millisecond milliseconds"})
-	if _, f := parseDuration(example); f != fine {
-		example = "7d or 1h30m"
-	}
-	number, isAmbiguous := strings.CutSuffix(strings.ReplaceAll(s, " ", ""), "M")
-	if n, err := strconv.ParseUint(number, 10, 16); isAmbiguous && err == nil {
-		example = fmt.Sprintf("%dm for minutes, or %dd for months", n, 30*n)
-	}
-	return "write whole numbers with d, h, m, s or ms, such as " + example
-}
-
-// respell replaces common spellings of units in s by the accepted ones. names maps each spelling to its unit. It
-// returns "" if s does not look like a value or is too long.
-func respell(s string, names map[string]string) string {
-	var b strings.Builder
-	if s != errcode.Clip(s) {
-		return ""
-	}
-	for s = strings.ToLower(strings.ReplaceAll(s, " ", "")); s != ""; {
-		rest := strings.TrimLeft(s, "0123456789")
-		unit := rest
-		if end := strings.IndexAny(rest, "0123456789"); end >= 0 {
-			unit = rest[:end]
-		}
-		right := ""
-		for u, all := range names {
-			if slices.Contains(strings.Split(all, " "), unit) {
-				right = u
-			}
-		}
-		if right == "" {
-			return ""
-		}
-		b.WriteString(s[:len(s)-len(rest)] + right)
-		s = rest[len(unit):]
-	}
-	return b.String()
 }
 
 // FormatBytes writes a size, which is not negative, in the largest unit that divides it; ParseBytes reads it back.

@@ -45,16 +45,14 @@ func TestParseDuration(t *testing.T) {
 	}
 }
 
-func TestErrorSuggestsLikelyValue(t *testing.T) {
-	for s, want := range map[string]string{"1G": "1GiB", "1gb": "1GiB", "10 MB": "10MiB", "4096": "4096B",
-		"5 bytes": "5B", "1.5GiB": "64KiB", "1XB": "64KiB", "": "64KiB", "9999999999T": "64KiB"} {
-		if _, err := ParseBytes(s); err == nil || !strings.HasSuffix(err.Error(), "with B, KiB, MiB, GiB or TiB, such as "+want) {
+func TestMisspeltUnitIsRefusedWithTheAcceptedUnits(t *testing.T) {
+	for _, s := range []string{"1G", "1gb", "10 MB", "4096", "5 bytes", "1.5GiB", "", "9999999999T"} {
+		if _, err := ParseBytes(s); err == nil || !strings.HasSuffix(err.Error(), bytesHint) {
 			t.Errorf("%q: %v", s, err)
 		}
 	}
-	for s, want := range map[string]string{"7days": "7d", "1 hour 30 min": "1h30m", "10H": "10h", "5sec": "5s", "200millis": "200ms",
-		"3months": "7d or 1h30m", "7": "7d or 1h30m", "1w": "7d or 1h30m", strings.Repeat("1hour", 99): "7d or 1h30m"} {
-		if _, err := ParseDuration(s); err == nil || !strings.HasSuffix(err.Error(), "with d, h, m, s or ms, such as "+want) {
+	for _, s := range []string{"7days", "1 hour 30 min", "10H", "6M", "5sec", "7", "1w"} {
+		if _, err := ParseDuration(s); err == nil || !strings.HasSuffix(err.Error(), durationHint) {
 			t.Errorf("%q: %v", s, err)
 		}
 	}
@@ -62,12 +60,10 @@ func TestErrorSuggestsLikelyValue(t *testing.T) {
 
 func TestSettingErrorDistinguishesUnitFromRange(t *testing.T) {
 	for in, want := range map[string]string{
-		"retention.time=7days": "has a unit that is not known; write whole numbers with d, h, m, s or ms, such as 7d: choose BOUNDS",
-		"retention.time=6M": "has a unit that is not known; write whole numbers with d, " +
-			"h, m, s or ms, such as 6m for minutes, or 180d for months: choose BOUNDS",
+		"retention.time=7days":     "has a unit that is not known; write whole numbers with d, h, m, s or ms, such as 7d or 1h30m: choose BOUNDS",
 		"retention.time=7":         "has no unit; write whole numbers with d, h, m, s or ms, such as 7d or 1h30m: choose BOUNDS",
-		"sync=interval:5sec":       "has a unit that is not known; write whole numbers with d, h, m, s or ms, such as 5s: choose BOUNDS",
-		"retention.bytes=1G":       "has a unit that is not known; write a whole number with B, KiB, MiB, GiB or TiB, such as 1GiB: choose BOUNDS",
+		"sync=interval:5sec":       "has a unit that is not known; write whole numbers with d, h, m, s or ms, such as 7d or 1h30m: choose BOUNDS",
+		"retention.bytes=1G":       "has a unit that is not known; write a whole number with B, KiB, MiB, GiB or TiB, such as 64KiB: choose BOUNDS",
 		"segment.bytes=2147483648": "is out of range; choose BOUNDS",
 		"segment.time=1ms":         "is out of range; choose BOUNDS",
 		"retention.time=-2":        "is out of range; choose BOUNDS",
