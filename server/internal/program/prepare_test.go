@@ -49,7 +49,7 @@ func TestCheckPluginsRejectsSamePluginsAsServer(t *testing.T) {
 }
 
 func TestPrepareChecksASecretFromAVariable(t *testing.T) {
-	for secret, want := range map[string]string{"hunter2\n": "cluster.secret has 7 bytes", "hunter2-0123456789 ": "cluster.secret has trailing white space"} {
+	for secret, want := range map[string]string{"hunter2\n": "cluster.secret has 7 bytes", "hunter2-0123456789 ": "cluster.secret has invisible characters"} {
 		cfg := config.Config{Invocation: config.Invocation{Test: true}, Cluster: config.Cluster{Secret: secret}}
 		err := prepare(&cfg, io.Discard)
 		if got := fmt.Sprint(err, cfg.Warnings); !strings.Contains(got, want) || strings.Contains(got, "hunter2") {

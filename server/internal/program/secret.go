@@ -3,9 +3,7 @@
 package program
 
 import (
-	"bytes"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -26,36 +24,18 @@ func isForAnotherMachine(path string) bool {
 	return filepath.Dir(path) == serviceDir && errors.Is(err, fs.ErrNotExist)
 }
 
-// secretWarning names the invisible bytes that an editor may have added to a secret, or returns "". They stay part of the
-// secret, because other brokers may have the same file.
+// secretWarning returns a warning about a probable mistake in a cluster secret, or "". Invisible characters stay part of
+// the secret, because other brokers may have the same file.
 func secretWarning(source string, secret []byte) string {
-	if utf8.Valid(secret) && config.NamesVariable(string(secret)) {
-		return fmt.Sprintf("%s seems to name a variable, which is not replaced; write the secret itself", source)
-	}
-	const mark = "\uFEFF"
-	var stray []string
-	if bytes.HasPrefix(secret, []byte("\xff\xfe")) || bytes.HasPrefix(secret, []byte("\xfe\xff")) {
-		stray = append(stray, "the byte-order mark of UTF-16")
-	}
-	if utf8.Valid(secret) { // otherwise it is random bytes
-		text, marked := strings.CutPrefix(string(secret), mark)
-		if marked {
-			stray = append(stray, "a byte-order mark (BOM)")
-		}
-		rest := strings.TrimLeftFunc(text, unicode.IsSpace)
-		if n := len(text) - len(rest); n > 0 {
-			stray = append(stray, fmt.Sprintf("white space at its start (%.20q)", text[:n]))
-		}
-		if end := rest[len(strings.TrimRightFunc(rest, unicode.IsSpace)):]; end != "" {
-			stray = append(stray, fmt.Sprintf("trailing white space (%.20q)", end))
-		}
-		if strings.Contains(strings.TrimSpace(rest), "\r\n") {
-			stray = append(stray, "CR LF between its lines")
-		}
-	}
-	if stray == nil {
+	text := string(secret)
+	isInvisible := func(c rune) bool { return unicode.IsSpace(c) || !unicode.IsGraphic(c) }
+	switch {
+	case !utf8.Valid(secret): // random bytes
 		return ""
+	case config.NamesVariable(text):
+		return source + " seems to name a variable, which is not replaced; write the secret itself"
+	case strings.TrimFunc(text, isInvisible) != text, strings.Contains(text, "\r\n"):
+		return source + " has invisible characters, such as spaces or a byte order mark; they are part of the secret, so all brokers must have them, or none"
 	}
-	return fmt.Sprintf("%s has %s; these bytes are part of the secret, so the files of all brokers must have them, or none",
-		source, strings.Join(stray, " and "))
+	return ""
 }
