@@ -48,12 +48,12 @@ func WithTLSFirst() Option {
 // WithCAFile demands TLS, and trusts the certificate authorities in a PEM file instead of those of the system.
 func WithCAFile(path string) Option {
 	return func(o *options) {
-		text, err := smallfile.Read(path)
+		text, err := smallfile.ReadPEM(path)
 		roots := x509.NewCertPool()
 		switch {
 		case err != nil:
 			o.err = invalid("CA file: %v", err)
-		case !roots.AppendCertsFromPEM(withoutBOM(text)):
+		case !roots.AppendCertsFromPEM(text):
 			o.err = invalid("CA file %s has no certificate; it needs the PEM format, with the line -----BEGIN CERTIFICATE-----", path)
 		}
 		o.login.demandTLS().RootCAs = roots
@@ -64,15 +64,15 @@ func WithCAFile(path string) Option {
 // PEM files are read again for each connection, so they may be renewed. If that fails, their first contents are used.
 func WithCertificate(certFile, keyFile string) Option {
 	load := func() (*tls.Certificate, error) {
-		cert, certErr := smallfile.Read(certFile)
-		key, keyErr := smallfile.Read(keyFile)
+		cert, certErr := smallfile.ReadPEM(certFile)
+		key, keyErr := smallfile.ReadPEM(keyFile)
 		if certErr != nil {
 			return nil, certErr
 		}
 		if keyErr != nil {
 			return nil, keyErr
 		}
-		pair, err := tls.X509KeyPair(withoutBOM(cert), withoutBOM(key))
+		pair, err := tls.X509KeyPair(cert, key)
 		return &pair, err
 	}
 	return func(o *options) {
@@ -88,9 +88,6 @@ func WithCertificate(certFile, keyFile string) Option {
 		}
 	}
 }
-
-// withoutBOM removes the mark with which some editors begin a file.
-func withoutBOM(text []byte) []byte { return []byte(strings.TrimPrefix(string(text), "\ufeff")) }
 
 // named returns the addresses that the user has named, as opposed to those that servers have reported.
 func (o *options) named() []string {

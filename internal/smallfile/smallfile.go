@@ -2,6 +2,7 @@
 package smallfile
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"io/fs"
@@ -29,4 +30,11 @@ func Read(path string) ([]byte, error) {
 		return nil, &fs.PathError{Op: "read", Path: path, Err: ErrTooLarge}
 	}
 	return text, nil
+}
+
+// ReadPEM works like Read, but removes all byte order marks. A file that was joined from several can have one before each
+// block, and the PEM decoder would skip such a block.
+func ReadPEM(path string) ([]byte, error) {
+	text, err := Read(path)
+	return bytes.ReplaceAll(text, []byte("\ufeff"), nil), err
 }

@@ -71,17 +71,11 @@ func (f Files) readKey() (key []byte, source string, err error) {
 	if f.KeyText != "" {
 		return []byte(f.KeyText), f.Section + ".key", nil
 	}
-	key, err = readPEM(f.Key)
+	key, err = smallfile.ReadPEM(f.Key)
 	if err != nil {
 		return nil, "", fmt.Errorf("%s.key_file: %w", f.Section, err)
 	}
 	return key, f.Section + ".key_file " + f.Key, nil
-}
-
-// readPEM removes byte order marks. A file that was joined from several can have one before each block.
-func readPEM(path string) ([]byte, error) {
-	text, err := smallfile.Read(path)
-	return bytes.ReplaceAll(text, []byte("\ufeff"), nil), err
 }
 
 // bundleMin is the number of authorities from which a file counts as a public bundle, of which few are in use.
@@ -107,7 +101,7 @@ func inUse(authorities, own []*x509.Certificate, now time.Time) (used []*x509.Ce
 
 // readCertificates returns the text of a file and its certificates, at least one.
 func readCertificates(key, path string, skipsUnreadable bool) (text []byte, all []*x509.Certificate, err error) {
-	if text, err = readPEM(path); err != nil {
+	if text, err = smallfile.ReadPEM(path); err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", key, err)
 	}
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {

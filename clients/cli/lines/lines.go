@@ -10,6 +10,9 @@ import (
 	"fmt"
 	"io"
 
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 
@@ -25,7 +28,6 @@ func (e *Error) Unwrap() error { return e.Err }
 type Reader struct {
 	in     *bufio.Reader
 	begun  bool
-	json   bool   // UTF-16 without a byte-order mark is recognised by the brace that a line begins with
 	limit  int    // bytes of a line without its LF
 	long   []byte // a line that does not fit into in's buffer
 	number int    // of the line last returned, from 1
@@ -48,9 +50,7 @@ const (
 
 // NewJSONReader returns a reader of lines that hold a record in JSON each, of up to limit bytes.
 func NewJSONReader(in io.Reader, limit int) *Reader {
-	r := NewReader(in, recordFactor*limit+recordExtra)
-	r.json = true
-	return r
+	return NewReader(in, recordFactor*limit+recordExtra)
 }
 
 // Number returns how many lines were read.
@@ -61,7 +61,7 @@ func (r *Reader) Number() int { return r.number }
 func (r *Reader) Next() ([]byte, error) {
 	if !r.begun {
 		r.begun = true
-		r.in = decode(r.in, r.json)
+		r.decode()
 	}
 	r.long = r.long[:0]
 	for {
@@ -91,6 +91,15 @@ func (r *Reader) Next() ([]byte, error) {
 			r.number++
 			return r.long, nil
 		}
+	}
+}
+
+// decode makes the reader follow a byte-order mark. The decoder waits for three bytes, which would delay a short first
+// line in a pipe, so it is used only if the first byte can begin a mark.
+func (r *Reader) decode() {
+	first, _ := r.in.Peek(1) // the next read reports an error
+	if len(first) == 1 && first[0] >= 0xef {
+		r.in = bufio.NewReaderSize(transform.NewReader(r.in, unicode.BOMOverride(transform.Nop)), readBytes)
 	}
 }
 

@@ -81,15 +81,23 @@ func TestReaderDecodesMarkedInput(t *testing.T) {
 			}
 		}
 	}
-	for _, big := range []bool{false, true} {
-		if got := readAll(t, NewJSONReader(strings.NewReader(encode(`{"a":1}`, big)), 100)); !slices.Equal(got, want[1:]) {
-			t.Errorf("JSON without a mark: %q", got)
+}
+
+func TestReaderKeepsBinaryLines(t *testing.T) {
+	for in, want := range map[string]string{"\xff": "\xff", "\xef\xbb\x00": "\xef\xbb\x00", "{\x00\xfe": "{\x00\xfe", "\ufeff\xff\xfe": "\xff\xfe"} {
+		if got := readAll(t, NewReader(strings.NewReader(in), 100)); !slices.Equal(got, []string{want}) {
+			t.Errorf("%q: %q", in, got)
 		}
 	}
-	for _, damaged := range []string{"\xff\xfea", "\xff\xfe\x00\xd8", "\xff\xfe\x00\xd8a\x00"} {
-		if _, err := NewReader(strings.NewReader(damaged), 100).Next(); !errors.Is(err, errUTF16) {
-			t.Errorf("%q: %v", damaged, err)
-		}
+}
+
+func TestReaderReturnsShortFirstLineWithoutReadingMore(t *testing.T) {
+	in := iotest.TimeoutReader(strings.NewReader("a\n")) // only the second read fails
+	if line, err := NewReader(in, 100).Next(); string(line) != "a" || err != nil {
+		t.Errorf("%q, %v", line, err)
+	}
+	if _, err := in.Read(make([]byte, 1)); !errors.Is(err, iotest.ErrTimeout) {
+		t.Errorf("the reader has read twice: %v", err)
 	}
 }
 

@@ -2,15 +2,16 @@ package target
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"regexp"
 	"strings"
-	"unicode/utf16"
 	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
@@ -70,15 +71,9 @@ func decode(name string, in io.Reader) (string, error) {
 	if len(data) > secretBytesMax {
 		return "", fmt.Errorf("%s is too long for a secret; name another file", name)
 	}
-	if bytes.HasPrefix(data, []byte{0xff, 0xfe}) {
-		units := make([]uint16, len(data)/2)
-		for i := range units {
-			units[i] = binary.LittleEndian.Uint16(data[2*i:])
-		}
-		data = []byte(string(utf16.Decode(units)))
-	}
-	if !utf8.Valid(data) || bytes.IndexByte(data, 0) >= 0 {
+	data, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), data)
+	if err != nil || !utf8.Valid(data) || bytes.IndexByte(data, 0) >= 0 {
 		return "", fmt.Errorf("%s is not text; save it as UTF-8", name)
 	}
-	return strings.TrimPrefix(string(data), "\ufeff"), nil
+	return string(data), nil
 }

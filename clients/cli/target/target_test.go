@@ -86,7 +86,7 @@ func TestResolveChoosesLogin(t *testing.T) {
 }
 
 func TestReadSecretAcceptsFilesAsPeopleSaveThem(t *testing.T) {
-	for _, text := range []string{" ü ", " ü \n", " ü \r\n\r\n", "\ufeff ü \r\n", "\xff\xfe \x00\xfc\x00 \x00\r\x00\n\x00"} {
+	for _, text := range []string{" ü ", " ü \n", " ü \r\n\r\n", "\ufeff ü \r\n", "\xff\xfe \x00\xfc\x00 \x00\r\x00\n\x00", "\xfe\xff\x00 \x00\xfc\x00 "} {
 		if got, err := ReadSecret("f", strings.NewReader(text)); got != " ü " || err != nil {
 			t.Errorf("%q: %q, %v", text, got, err)
 		}

@@ -89,7 +89,10 @@ func secretFile(t *testing.T, text string) string {
 }
 
 func TestReadLoginsTakesTheFirstLine(t *testing.T) {
-	for text, isValid := range map[string]bool{"me:hunter2": true, "\ufeffme:hunter2\r\n": true, "hunter2": false, "\nme:hunter2": false} {
+	for text, isValid := range map[string]bool{
+		"me:hunter2": true, "\ufeffme:hunter2\r\n": true, "hunter2": false, "\nme:hunter2": false,
+		"\xff\xfem\x00e\x00:\x00h\x00u\x00n\x00t\x00e\x00r\x002\x00\r\x00\n\x00": true, "m\x00e\x00:\x00h\x00": false,
+	} {
 		c, err := load(t, fmt.Sprintf("zookeeper: {digest_file: %s}\netcd: {servers: e:1, user: me, password_file: %[1]s}", secretFile(t, text)), nil, nil)
 		if err != nil {
 			t.Fatal(err)
