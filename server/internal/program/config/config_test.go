@@ -133,9 +133,6 @@ func TestLoadAcceptsValueSyntaxOfOtherSystems(t *testing.T) {
 	if err != nil || c.BrokerID != 8 || c.Topics.AutoCreate || c.Data != "/home/ann/log" || c.Log.Level != slog.LevelWarn {
 		t.Errorf("%+v, %v", c, err)
 	}
-	if len(c.Warnings) != 1 || !strings.Contains(c.Warnings[0], ":1: broker_id: 010 is an octal number in YAML: 8 is taken") {
-		t.Errorf("warnings: %q", c.Warnings)
-	}
 	c, err = open([]string{"--data=~/log\r", "--broker-id", "010"}, []string{"HOME=/home/ann", "TRUNKLINE_TOPICS_AUTO_CREATE=True"})
 	if err != nil || c.Data != "/home/ann/log" || c.BrokerID != 10 || !c.Topics.AutoCreate {
 		t.Errorf("%+v, %v", c, err)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -71,18 +72,12 @@ func (l *loader) readFile(path string) {
 func (l *loader) readText(path string, text []byte) {
 	var document yaml.Node
 	if err := yaml.Unmarshal(text, &document); err != nil {
-		l.fault("%s", syntaxFault(path, text, err))
+		l.fault("%s: not valid YAML: %s", path, yamlFault(err))
 		return
 	}
 	if line := secondDocument(text); line > 0 {
 		l.fault("%s:%d: a second YAML document begins here and would not be read; remove the line --- in front of it", path, line)
 	}
-	faults := len(l.faults)
-	defer func() {
-		if cause := spacingFault(text); len(l.faults) > faults && cause != "" {
-			l.faults = slices.Insert(l.faults, faults, path+":"+cause) // it explains those behind it
-		}
-	}()
 	r := &fileReader{loader: l, path: path, source: text, line: map[string]int{}}
 	switch root := resolved(&document); {
 	case document.Kind == 0: // empty
@@ -92,6 +87,16 @@ func (l *loader) readText(path string, text []byte) {
 	default:
 		r.faultAt(root.Line, "the file is not a YAML mapping; write key: value, one per line")
 	}
+}
+
+// quotedInput matches the parts of a file that the errors of the YAML library repeat. A password without quotes can
+// become an anchor, a key or a tagged value.
+var quotedInput = regexp.MustCompile("(anchor )'.*'|(map key: ).*|\".*\"|`.*`")
+
+// yamlFault returns an error of the YAML library on one line, and without the input that it repeats.
+func yamlFault(err error) string {
+	text := strings.Join(strings.Fields(strings.TrimPrefix(err.Error(), "yaml: ")), " ")
+	return quotedInput.ReplaceAllString(text, "${1}${2}"+hidden)
 }
 
 // secondDocument returns the first line with content behind the first YAML document, 0 where there is none.
@@ -199,11 +204,8 @@ func (r *fileReader) key(name string, line int, value *yaml.Node) {
 func (r *fileReader) value(name string, line int, n *yaml.Node) {
 	var value any
 	if err := n.Decode(&value); err != nil {
-		r.faultAt(line, "%s cannot be read: %s", name, strings.TrimPrefix(err.Error(), "yaml: "))
+		r.faultAt(line, "%s cannot be read: %s", name, yamlFault(err))
 		return
-	}
-	if warning := octalWarning(name, n, value); warning != "" {
-		r.warnings = append(r.warnings, fmt.Sprintf("%s:%d: %s", r.path, line, warning))
 	}
 	if n.Tag == "!!timestamp" || n.Tag == "!!float" {
 		value = n.Value

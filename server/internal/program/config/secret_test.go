@@ -25,6 +25,8 @@ func TestErrorsContainNoSecrets(t *testing.T) {
 		"auth: {admin: root, admin_password: &hunter2 x}", "auth: {admin_password: a,hunter2}", "etcd: {password: a,hunter2: b}",
 		"tls: {cert_file: /c, key_file: '-----BEGIN hunter2'}", "tls: {cert_file: /c, key: hunter2}", "cluster: {secret: a,hunter2}",
 		"etcd: {servers: ['http://root:hunter2@host:1']}", "etcd: {servers: ['root:hunter2@host:1']}",
+		"bridges: [{password: !!int hunter2}]", "bridges: [{password: {{hunter2}}}]", "bridges: [{password: a,hunter2,hunter2}]",
+		"bridges: [{password: &hunter2 [*hunter2]}]", "bridges: [{password: *hunter2}]", "etcd: {password: \"hunter2}",
 	} {
 		if _, err := load(t, text, nil, nil); err == nil || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: %v", text, err)
