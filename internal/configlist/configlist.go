@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/internal/typo"
+	"github.com/go-viper/mapstructure/v2"
 )
 
 // PathError is a fault at a place in the configuration.
@@ -55,7 +55,7 @@ func Parse[T any](value any, noun string, check func(*T) (string, error)) ([]T, 
 			}
 		}
 		var name string
-		err := decode(item, reflect.ValueOf(c).Elem())
+		err := decode(item, c)
 		if err == nil {
 			name, err = check(c)
 		}
@@ -70,83 +70,61 @@ func Parse[T any](value any, noun string, check func(*T) (string, error)) ([]T, 
 	return all, nil
 }
 
-// decode stores a decoded value in a field of a configuration.
-func decode(value any, into reflect.Value) error {
-	switch into.Kind() {
-	case reflect.Struct:
-		return decodeGroup(value, into)
-	case reflect.Pointer:
-		if _, isBool := value.(bool); isBool && into.Type().Elem().Kind() != reflect.Bool {
-			return errors.New("is not a mapping of options; write {} for the defaults, or leave it out")
-		}
-		into.Set(reflect.New(into.Type().Elem()))
-		return decode(value, into.Elem())
-	case reflect.Slice:
-		items, ok := value.([]any)
-		if _, isLenient := into.Addr().Interface().(json.Unmarshaler); isLenient && !ok { // such a list takes one item without brackets
-			into.Set(reflect.MakeSlice(into.Type(), 1, 1))
-			return decode(value, into.Index(0))
-		}
-		if !ok && into.Type().Elem().Kind() == reflect.String {
-			return errors.New(`is not a list; write ["first", "second"]`)
-		}
-		if !ok {
-			return fmt.Errorf("is not a list; write [{…}], or begin each entry with \"- \"")
-		}
-		into.Set(reflect.MakeSlice(into.Type(), len(items), len(items)))
-		for i, item := range items {
-			if err := decode(item, into.Index(i)); err != nil {
-				return Within(err, strconv.Itoa(i+1)+":", strconv.Itoa(i+1))
-			}
-		}
-	case reflect.Bool:
-		b, ok := value.(bool)
-		if !ok {
-			return fmt.Errorf("is neither true nor false")
-		}
-		into.SetBool(b)
-	case reflect.String:
-		switch v := value.(type) {
-		case string:
-			into.SetString(v)
-		case nil:
-			return fmt.Errorf("has no value")
-		default: // the value may be a password, so it is not repeated
-			return fmt.Errorf("is not a text in YAML; write it in quotes")
-		}
+// decode stores an entry in a struct. It converts no types, so a password that YAML has read as a number is refused.
+func decode[T any](entry any, into *T) error {
+	decoder, err := mapstructure.NewDecoder(&mapstructure.DecoderConfig{Result: into, TagName: "json", ErrorUnused: true, DecodeHook: prepare})
+	if err != nil {
+		return err
 	}
-	return nil
+	err = decoder.Decode(entry)
+	first, ok := errors.AsType[*mapstructure.DecodeError](err)
+	if !ok {
+		return err
+	}
+	err = explain(first.Unwrap())
+	place := strings.TrimPrefix(first.Name(), reflect.TypeFor[T]().String()) // such as import[0].to; the entry itself is named by its type
+	steps := strings.FieldsFunc(place, func(c rune) bool { return strings.ContainsRune("[].", c) })
+	for _, step := range slices.Backward(steps) {
+		name := step
+		if index, notIndex := strconv.Atoi(step); notIndex == nil {
+			step = strconv.Itoa(index + 1)
+			name = step + ":"
+		}
+		err = Within(err, name, step)
+	}
+	return err
 }
 
-func decodeGroup(value any, into reflect.Value) error {
-	group, ok := value.(map[string]any)
-	if !ok {
-		return fmt.Errorf("is not a mapping of options")
-	}
-	fields := map[string]int{}
-	for i := range into.NumField() {
-		name, _, _ := strings.Cut(into.Type().Field(i).Tag.Get("json"), ",")
-		fields[name] = i
-	}
-	known := slices.Sorted(maps.Keys(fields))
+// prepare is the decoder's hook. It refuses empty values, which the decoder would skip, so that "tls:" would turn TLS off.
+func prepare(_, to reflect.Type, value any) (any, error) {
+	group, isGroup := value.(map[string]any)
+	items, isList := value.([]any)
 	for _, key := range slices.Sorted(maps.Keys(group)) {
-		i, ok := fields[strings.ToLower(key)]
-		name, _, _ := strings.Cut(strings.ToLower(key), ":")
-		if !ok && group[key] == nil && !slices.Contains(known, name) { // it may be the rest of a password
-			return &PathError{[]string{key}, errors.New("unknown option without a value; remove it, or write a text with a comma in quotes")}
-		}
-		if !ok {
-			hint := "there are " + strings.Join(known, ", ")
-			if near := typo.Nearest(strings.ToLower(key), known, max(len(key)/3, 1)); near != "" {
-				hint = "did you mean " + near + "?"
-			}
-			return &PathError{[]string{key}, fmt.Errorf("unknown option %.64s; %s", shownKey(key), hint)}
-		}
-		if err := decode(group[key], into.Field(i)); err != nil {
-			return Within(err, strings.ToLower(key), key)
+		if group[key] == nil && to.Kind() == reflect.Struct { // the key may be the rest of a password, so it is not repeated
+			return nil, &PathError{[]string{key}, errors.New("has an option without a value; write key: value, and a text with a comma in quotes")}
 		}
 	}
-	return nil
+	switch {
+	case slices.Contains(items, nil):
+		return nil, errors.New("has an empty item")
+	case to.Kind() == reflect.Struct && !isGroup:
+		return nil, errors.New("is not a mapping of options, such as {} or {key: value}")
+	case to.Kind() == reflect.Slice && !isList && reflect.PointerTo(to).Implements(reflect.TypeFor[json.Unmarshaler]()):
+		return []any{value}, nil // such a list takes one item without brackets
+	}
+	return value, nil
+}
+
+// explain returns the decoder's error for an operator. The decoder repeats no values, but it repeats unknown keys.
+func explain(err error) error {
+	if keys, ok := strings.CutPrefix(err.Error(), "has invalid keys: "); ok {
+		key, _, _ := strings.Cut(keys, ", ")
+		return &PathError{[]string{key}, fmt.Errorf("unknown option %.64s", shownKey(key))}
+	}
+	if wrong, ok := errors.AsType[*mapstructure.UnconvertibleTypeError](err); ok && wrong.Expected.Kind() == reflect.String {
+		return errors.New("is not a text in YAML; write it in quotes")
+	}
+	return err
 }
 
 // shownKey leaves out a value that a typing error has joined to its key, because it may be a password.

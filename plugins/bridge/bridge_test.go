@@ -83,10 +83,16 @@ func TestParseRejectsInvalidConfig(t *testing.T) {
 	}{
 		{"good", group(nil), ""},
 		{"no list", m{}, "is not a list"},
-		{"unknown option", group(m{"imports": []any{}}), "unknown option imports; did you mean import?"},
-		{"unknown option far from all", group(m{"xyzzy": 1}), "there are creds, creds_text, dead_letter"},
-		{"key with its value", group(m{"password:secret": ""}), "unknown option password:…;"},
+		{"unknown option", group(m{"imports": []any{}}), "unknown option imports"},
+		{"key with its value", group(m{"password:secret": ""}), "unknown option password:…"},
 		{"rest of a password", []any{m{"password": "a", "secret": nil}}, "a text with a comma in quotes"},
+		{"no value", []any{m{"name": "b", "tls": nil}}, "b: has an option without a value"},
+		{"empty item", group(m{"import": []any{nil}}), "import has an empty item"},
+		{"TLS as a boolean", group(m{"tls": true}), "tls is not a mapping of options"},
+		{"key that is no text", group(m{"tls": map[any]any{1: "secret"}}), "tls is not a mapping of options"},
+		{"option in two spellings", group(m{"token": "secret", "Token": "secret"}), "unknown option Token"},
+		{"password as a list", group(m{"password": []any{"secret"}}), "password is not a text"},
+		{"password as a fraction", group(m{"password": 1e3}), "password is not a text"},
 		{"bad name", group(m{"name": "My House"}), "a name has 1 to 24"},
 		{"no nats", group(m{"nats": nil}), "nats is missing"},
 		{"bad URL hides its password", group(m{"nats": "http://u:secret@n"}), "nats is not a URL"},
@@ -118,7 +124,7 @@ func TestParseRejectsInvalidConfig(t *testing.T) {
 		{"export of a pattern", exports(m{"topic": "eu.>", "subject": "{topic}"}), ""},
 		{"export to nowhere", exports(m{"topic": "t"}), "subject is missing"},
 		{"export to a pattern", exports(m{"topic": "t", "subject": "a.*"}), "not a subject to publish to"},
-		{"jetstream as a text", exports(m{"topic": "t", "subject": "a", "jetstream": "yes"}), "export 1: jetstream is neither true nor false"},
+		{"jetstream as a text", exports(m{"topic": "t", "subject": "a", "jetstream": "yes"}), "export 1: jetstream expected type 'bool'"},
 		{"export twice", exports(m{"topic": "t", "subject": "a"}, m{"topic": "t", "subject": "b"}), "export 2: topic t is exported twice"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

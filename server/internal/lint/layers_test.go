@@ -107,7 +107,7 @@ var layers = map[string][]string{
 	"internal/backoff":     {},
 	"internal/natsbucket":  {"protocol"},
 	"internal/buildinfo":   {},
-	"internal/configlist":  {"internal/typo"},
+	"internal/configlist":  {},
 	"internal/command":     {"protocol", "internal/access", "internal/group", "internal/request", "internal/switchover"},
 	"internal/doctor":      {"protocol", "internal/backoff", "internal/group", "internal/request", "internal/switchover", "internal/words"},
 	"internal/words":       {"protocol"},

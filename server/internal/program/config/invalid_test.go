@@ -96,7 +96,7 @@ var faultyConfigurations = []struct {
 	{"a digest without password", "zookeeper: {digest: user}\n", nil, nil, "not USER:PASSWORD"},
 	{"bridges by name", "bridges: {house: {nats: n}}\n", nil, nil, ":1: bridges is not a list"},
 	{"a bridge with an unknown option", "bridges:\n  - {name: b, nats: n, import: [{strem: S, to: t}]}\n",
-		nil, nil, "bridges b: import 1: unknown option strem; did you mean stream?"},
+		nil, nil, "bridges b: import 1: unknown option strem"},
 	{"a bridge to nowhere", "bridges: [{name: b, import: [{stream: S, to: t}]}]\n", nil, nil, "nats is missing"},
 	{"the line of a key of a bridge", "bridges:\n  - name: b\n    nats: n\n    password: 007123\n", nil, nil, ":4: bridges b: password is not a text"},
 	{"the line of a key of an import", "bridges:\n  - name: b\n    nats: n\n    import:\n      - stream: S\n        to: a b\n",
