@@ -195,8 +195,6 @@ type loader struct {
 	warnings []string
 	home     home
 	links    map[string]*yaml.Node // values of bridges, mirrors and auth.oidc in the file
-
-	formerData string // the value of data as earlier versions have read it: with its CR, or as a number
 }
 
 func newLoader() *loader {
@@ -314,9 +312,6 @@ func (l *loader) readFlags(flags *pflag.FlagSet) {
 // set takes a value that does not come from the file. Environment files and unit files that were saved on Windows leave
 // a CR at its end.
 func (l *loader) set(name, value, origin string) {
-	if name == "data" {
-		l.formerData = value
-	}
 	value = strings.TrimSuffix(value, "\r")
 	l.values.Set(name, value)
 	l.origin[name] = origin

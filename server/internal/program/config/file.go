@@ -232,10 +232,6 @@ func (r *fileReader) text(name string, line int, n *yaml.Node) {
 		r.faultAt(line, "%s is not one text; a value that begins with {, [, & or ! needs quotes", name)
 		return
 	}
-	var number int64
-	if name == "data" && n.Tag == "!!int" && n.Decode(&number) == nil {
-		r.formerData = fmt.Sprint(number)
-	}
 	r.store(name, line, n.Value)
 }
 

@@ -1,9 +1,9 @@
 package config
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 )
 
@@ -23,16 +23,20 @@ func (h home) path(name, path string, fault func(format string, args ...any)) st
 	return filepath.Join(string(h), rest)
 }
 
-// applyData expands the path of the data directory. Earlier versions used the path unchanged, so the data may be in a
-// directory named "~" or one whose name ends in a CR.
+// applyData expands the path of the data directory. It refuses to start if an earlier release has stored data under
+// another reading of the path: with its "~", with a CR at its end, or as the number that YAML makes of 010.
 func (l *loader) applyData(c *Config) {
+	readings := []string{c.Data, c.Data + "\r"}
+	if number, err := strconv.ParseInt(strings.ReplaceAll(c.Data, "_", ""), 0, 64); err == nil {
+		readings = append(readings, strconv.FormatInt(number, 10))
+	}
 	c.Data = l.home.path("data", c.Data, l.fault)
-	for _, literal := range []string{fmt.Sprint(l.values.Get("data")), l.formerData} {
-		if literal == "" || literal == c.Data || filepath.Clean(literal) == filepath.Clean(c.Data) {
+	for _, literal := range readings {
+		if filepath.Clean(literal) == filepath.Clean(c.Data) {
 			continue
 		}
 		if _, err := os.Stat(filepath.Join(literal, "meta.properties")); err == nil {
-			l.fault("data%s stands for %s, but there is data in a directory whose name is literally %q; move it to %s, or write ./ in front of the name",
+			l.fault("data%s stands for %s, but there is data in a directory whose name is literally %q; move it to %s, or name it with ./ in front",
 				l.from("data"), c.Data, literal, c.Data)
 		}
 	}

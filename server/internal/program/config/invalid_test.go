@@ -124,14 +124,14 @@ func TestLoadRejectsInvalidConfigurations(t *testing.T) {
 
 func TestDataInADirectoryWithTheLiteralNameIsNamed(t *testing.T) {
 	t.Chdir(t.TempDir())
-	for _, name := range []string{"~/log", "log\r"} {
+	for value, name := range map[string]string{"~/log": "~/log", "log\r": "log\r", "010": "8", "0x1F": "31"} {
 		if err := os.MkdirAll(name, 0o700); err != nil {
 			t.Fatal(err)
 		}
 		if err := os.WriteFile(filepath.Join(name, "meta.properties"), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := open([]string{"--data", name}, []string{"HOME=/home/ann"}); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q", name)) {
+		if _, err := open([]string{"--data", value}, []string{"HOME=/home/ann"}); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q", name)) {
 			t.Errorf("%q: %v", name, err)
 		}
 		if _, err := open([]string{"--data", "./" + strings.TrimSpace(name) + "2"}, []string{"HOME=/home/ann"}); err != nil {
