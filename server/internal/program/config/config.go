@@ -186,7 +186,7 @@ const envPrefix = "TRUNKLINE_"
 // loader gathers values and faults from all sources.
 type loader struct {
 	keys     []key
-	values   *viper.Viper
+	values   *viper.Viper      // prefers flags to variables, and variables to defaults, which the file replaces
 	origin   map[string]string // of a value, by key
 	inFile   map[string]bool   // its origin is FILE:LINE
 	bad      map[string]bool   // keys whose value is a fault
@@ -249,7 +249,7 @@ func loadAll(args, env []string) (Config, *loader, error) {
 		l.readFile(c.File)
 	}
 	l.readEnv(env)
-	l.readFlags(flags)
+	l.bindFlags(flags)
 	l.scaleBudgets()
 	l.apply(&c)
 	c.Warnings = l.warnings
@@ -280,12 +280,14 @@ func (l *loader) readEnv(env []string) {
 	for _, k := range l.keys {
 		names[k.envName()] = k.name
 	}
+	values := map[string]any{}
 	for _, entry := range env {
 		variable, value, _ := strings.Cut(entry, "=")
 		switch name, known := names[variable]; {
 		case !strings.HasPrefix(variable, envPrefix):
 		case known:
-			l.set(name, value, variable)
+			values[name] = withoutCR(value)
+			l.setOrigin(name, variable)
 		case whyNoDefault(variable) != "":
 			l.fault("%s", whyNoDefault(variable))
 		case variable == "TRUNKLINE_CONFIG": // names the file
@@ -299,24 +301,29 @@ func (l *loader) readEnv(env []string) {
 			l.warnings = append(l.warnings, fmt.Sprintf("environment variable %s is not known and changes nothing%s", variable, l.nearestVariable(variable)))
 		}
 	}
+	// BindEnv reads only the environment of the process, but the servers of a simulated cluster share one process.
+	_ = l.values.MergeConfigMap(values) // it never fails
 }
 
-func (l *loader) readFlags(flags *pflag.FlagSet) {
+func (l *loader) bindFlags(flags *pflag.FlagSet) {
 	for _, k := range l.keys {
-		if k.flag != "" && flags.Changed(k.flag) {
-			l.set(k.name, flags.Lookup(k.flag).Value.String(), "--"+k.flag)
+		if flag := flags.Lookup(k.flag); flag != nil {
+			_ = l.values.BindPFlag(k.name, flag) // it fails only for nil
+		}
+		if flags.Changed(k.flag) {
+			l.setOrigin(k.name, "--"+k.flag)
 		}
 	}
 }
 
-// set takes a value that does not come from the file. Environment files and unit files that were saved on Windows leave
-// a CR at its end.
-func (l *loader) set(name, value, origin string) {
-	value = strings.TrimSuffix(value, "\r")
-	l.values.Set(name, value)
+// setOrigin records the variable or flag that sets a key, because viper does not report the source of a value.
+func (l *loader) setOrigin(name, origin string) {
 	l.origin[name] = origin
 	delete(l.inFile, name)
 }
+
+// withoutCR removes the CR that an environment file or unit file from Windows leaves at the end of a value.
+func withoutCR(value string) string { return strings.TrimSuffix(value, "\r") }
 
 // faultOf adds a fault of a key's value and says where the value is set.
 func (l *loader) faultOf(name, format string, args ...any) {

@@ -236,7 +236,7 @@ func (r *fileReader) text(name string, line int, n *yaml.Node) {
 }
 
 func (r *fileReader) store(name string, line int, value any) {
-	r.values.Set(name, value)
+	r.values.SetDefault(name, value)
 	r.origin[name] = r.path + ":" + strconv.Itoa(line)
 	r.inFile[name] = true
 }

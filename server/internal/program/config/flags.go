@@ -75,7 +75,7 @@ func (v *flagValue) Set(s string) error {
 	if v.isRepeatable && v.text != "" && s != "" {
 		s = v.text + "," + s
 	}
-	v.text = s
+	v.text = withoutCR(s)
 	return nil
 }
 

@@ -72,7 +72,7 @@ func unexpanded(path string) string {
 func lookup(env []string, name string) (value string) {
 	for _, entry := range env {
 		if v, ok := strings.CutPrefix(entry, name+"="); ok {
-			value = strings.TrimSuffix(v, "\r")
+			value = withoutCR(v)
 		}
 	}
 	return value
