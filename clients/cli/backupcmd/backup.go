@@ -98,7 +98,7 @@ func (b *backingUp) attempt(ctx context.Context) (*run, error) {
 		return nil, err
 	}
 	now, err := b.topics(ctx)
-	if err == nil && needsCut(r, now) {
+	if err == nil && (needsCut(r, now) || b.mustCheckCopies(now)) {
 		err = b.advanceToWholeCut(ctx, r, now)
 		if err == nil {
 			now, err = b.topics(ctx)

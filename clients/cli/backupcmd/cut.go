@@ -13,8 +13,7 @@ import (
 )
 
 // needsCut reports whether a run may split a transaction, or lack both a job and its results. The latter needs a queue
-// that deletes its finished jobs, and either a standby or records that have arrived since the run read the ends. now has the
-// present topics.
+// that deletes its finished jobs, and records that have arrived since the run read the ends. now has the present topics.
 func needsCut(r *run, now backup.Topics) bool {
 	copied := make(map[string][]backup.Log)
 	for _, t := range r.Topics {
@@ -25,10 +24,10 @@ func needsCut(r *run, now backup.Topics) bool {
 		if t.UsesTransactions() {
 			return true
 		}
-		hasQueue = hasQueue || t.IsQueue()
+		hasQueue = hasQueue || t.IsQueue() && !slices.Contains(now.Copies, t.Name)
 		hasGrown = hasGrown || !slices.Equal(endsOf(t.Logs), endsOf(copied[t.ID]))
 	}
-	return hasQueue && hasGrown || copiesMaySplit(now)
+	return hasQueue && hasGrown
 }
 
 func endsOf(logs []backup.Log) (ends []record.Offset) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // copiesPause is the time between two requests for the state of a standby's copies.
@@ -16,9 +17,10 @@ const copiesPause = 200 * time.Millisecond
 
 const splitRisk = "lack a part of a transaction, or the results of a finished job"
 
-// copiesMaySplit reports whether a standby may have a part of a transaction, or lack both a job and its results.
-func copiesMaySplit(now backup.Topics) bool {
-	return slices.ContainsFunc(now.Topics, func(t backup.Topic) bool {
+// mustCheckCopies reports whether a standby may have a part of a transaction, or lack both a job and its results, without
+// the operator's consent.
+func (b *backingUp) mustCheckCopies(now backup.Topics) bool {
+	return !b.allowsSplit && slices.ContainsFunc(now.Topics, func(t backup.Topic) bool {
 		return (t.UsesTransactions() || t.IsQueue()) && slices.Contains(now.Copies, t.Name)
 	})
 }
@@ -27,7 +29,7 @@ func copiesMaySplit(now backup.Topics) bool {
 // results are certainly whole only while it has everything of its primary. One check before the cut shows that the groups
 // have the offsets of all copied transactions. Another check after the cut shows that the primary has no further records.
 func (b *backingUp) advanceToWholeCut(ctx context.Context, r *run, now backup.Topics) error {
-	if b.allowsSplit || !copiesMaySplit(now) {
+	if !b.mustCheckCopies(now) {
 		return b.advanceToCut(ctx, r, now)
 	}
 	deadline := time.Now().Add(b.wait)
@@ -54,7 +56,12 @@ func (b *backingUp) awaitCopies(ctx context.Context, deadline time.Time) (backup
 	for begin := time.Now(); ; {
 		var copies backup.PrimaryCheck
 		waited := time.Since(begin)
-		if err := b.ask(ctx, b.client, "BACKUP COPIES", nil, &copies); err != nil {
+		err := b.ask(ctx, b.client, "BACKUP COPIES", nil, &copies)
+		if errors.Is(err, errcode.Of(errcode.BadArgs)) {
+			return copies, errors.New("this standby may " + splitRisk + ", and its version cannot check that; " +
+				"upgrade it, back up the primary, or accept this with --allow-split")
+		}
+		if err != nil {
 			return copies, err
 		}
 		switch {
