@@ -52,7 +52,7 @@ func (k KafkaSettings) check(admitsKafka bool) *errcode.Error {
 	return nil
 }
 
-// addTexts leaves defaults out, because versions before level 8 refuse these keys.
+// addTexts leaves defaults out.
 func (k KafkaSettings) addTexts(to map[string]string) {
 	if k.Session != 0 {
 		to[SessionSetting] = address.FormatDuration(k.Session)

@@ -67,7 +67,7 @@ func (r *restoring) run(ctx context.Context, c *trunkline.Client) (err error) {
 
 // check finds what would stop the restore, before anything is changed.
 func (r *restoring) check(ctx context.Context, from *run) error {
-	plan := backup.RestorePlan{Users: from.Users, Protects: true}
+	plan := backup.RestorePlan{Users: from.Users, Level: backup.LevelMin, Protects: true}
 	part := r.partOfLevel11(from)
 	if part != "" {
 		plan.Level = backup.Level11
@@ -79,6 +79,9 @@ func (r *restoring) check(ctx context.Context, from *run) error {
 	var result backup.RestoreCheck
 	if err := r.step(ctx, "CHECK", plan, &result); err != nil && !errors.Is(err, errNoData) {
 		return err
+	}
+	if result.Level < backup.LevelMin {
+		return fmt.Errorf("the server at %s is too old for this program; upgrade it, or use the program trunkline of its version", r.client.Address())
 	}
 	if result.Level < plan.Level {
 		return fmt.Errorf("the server at %s is too old for %s of this backup; upgrade it, or restore only a part with --topic", r.client.Address(), part)

@@ -259,7 +259,7 @@ func TimeOf(origin string) time.Time {
 type RestorePlan struct {
 	Topics []RestoreTopic    `json:"topics,omitempty"`
 	Users  []json.RawMessage `json:"users,omitempty"`
-	Level  int               `json:"level,omitempty"` // Level11 if a topic or group needs that level
+	Level  int               `json:"level,omitempty"` // Level11 if a topic or group needs that level, and otherwise LevelMin
 	Warn   bool              `json:"warn,omitempty"`  // the result of CHECK is a RestoreCheck with warnings
 
 	// Protects is set for CHECK by a client that follows RestoreCheck.IsOpen.

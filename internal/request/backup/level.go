@@ -7,8 +7,12 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 )
 
-// Level11 is the level of this release, which the functions in this file check.
-const Level11 = 11
+const (
+	// LevelMin is the level that release 0.7.0 reports for a restore. A server with a lower one would misread a run.
+	LevelMin = 9
+	// Level11 is the level of this release, which the functions in this file check.
+	Level11 = 11
+)
 
 // RestoreCheck is the result of RESTORE CHECK for a plan with a level.
 type RestoreCheck struct {

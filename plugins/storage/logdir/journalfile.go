@@ -196,7 +196,7 @@ func (j *sharedJournal) remove() {
 	if info, err := j.fs.Stat(j.path(journal.Name)); err == nil && info.Size > int64(j.opt.Bytes) {
 		err := j.replayer.change(truncateJournal)
 		if err != nil && !errors.Is(err, journal.ErrDamaged) {
-			return // the mark stays with the large file
+			return // the mark stays with the file
 		}
 	}
 	if j.marked && j.opt.Mark(false) == nil {

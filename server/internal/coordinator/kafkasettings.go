@@ -24,7 +24,7 @@ type KafkaChange struct {
 // KafkaConfigured is the result of a KafkaChange.
 type KafkaConfigured struct {
 	group.KafkaSettings
-	Settings map[string]string `json:"settings,omitempty"` // all; nil if the group does not exist, and from earlier versions
+	Settings map[string]string `json:"settings,omitempty"` // all; nil if the group does not exist
 }
 
 // ConfigureKafka applies a change, and returns the result. Kafka's tools configure a group before it has members, so a

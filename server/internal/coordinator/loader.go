@@ -142,15 +142,20 @@ func (l *loader) load() error {
 	return nil
 }
 
-// acceptEarlierLetters calls the broker's method for all groups.
+// acceptEarlierLetters calls the broker's method for all groups. After a success, no later start accepts unsigned letters.
 func (l *loader) acceptEarlierLetters() {
+	isComplete := true
 	for _, g := range l.groups.all() {
 		g.mu.Lock()
 		topic := g.set.Records.DeadLetter
 		g.mu.Unlock()
 		if err := l.env.broker.Seals().AcceptEarlierLetters(l.env.ctx, topic); err != nil {
 			l.env.log.Warn("a redrive may ignore the dead letters of an earlier version", "topic", topic, "err", err, "do", "correct the cause, and restart")
+			isComplete = false
 		}
+	}
+	if isComplete {
+		_ = l.env.broker.Seals().PrepareLetters() // the first new letter repeats it
 	}
 }
 

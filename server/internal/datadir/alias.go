@@ -186,8 +186,12 @@ func (d *Dir) readOwners(folder string) (map[string]storage.Partition, error) {
 	return owners, nil
 }
 
-// storeAliasLocked durably records that p has an alias.
+// storeAliasLocked durably records that p has an alias. It first migrates the directory, because older releases would
+// quarantine the other topic's log.
 func (d *Dir) storeAliasLocked(p storage.Partition) error {
+	if err := d.Migrate(); err != nil {
+		return err
+	}
 	folder := filepath.Join(d.Path, aliasesName)
 	if err := vfs.MakeDirs(d.FS, folder); err != nil {
 		return err

@@ -96,10 +96,7 @@ func (d *Dir) identify() error {
 	}
 	d.ClusterID, d.BrokerID, d.ID = props["cluster.id"], id, props["directory.id"]
 	d.hasUsers.Store(d.marks.users)
-	if d.ID != "" { // Join migrates it, so that a broker that the cluster refuses can return to its release
-		return nil
-	}
-	return d.migrate()
+	return d.checkOldIdentity()
 }
 
 // found writes the identity of a new directory.
@@ -172,12 +169,12 @@ func (d *Dir) MarkJournal(inUse bool) error {
 	return d.writeIdentity(d.marks)
 }
 
-// Join makes the directory that of a broker in a cluster, and migrates it. It gets an ID if it has none.
+// Join makes the directory that of a broker in a cluster. It gets an ID if it has none.
 func (d *Dir) Join(clusterID string, brokerID int) error {
 	d.marking.Lock()
 	defer d.marking.Unlock()
 	if d.ID != "" && d.ClusterID == clusterID && d.BrokerID == brokerID {
-		return d.migrate()
+		return nil
 	}
 	if d.ID == "" {
 		d.ID = RandomID()

@@ -26,17 +26,18 @@ func (m *marks) addImplied(p properties) {
 	m.unsignedLetters = m.unsignedLetters || lasting < formatSigned && p["directory.id"] == ""
 }
 
-// migrate gives an older directory FormatMin.
-func (d *Dir) migrate() error {
-	switch {
-	case d.marks.format >= FormatMin:
-		return nil
-	case d.marks.format == formatCluster && d.ID == "":
+// checkOldIdentity refuses a directory that lacks what its old format promises.
+func (d *Dir) checkOldIdentity() error {
+	if d.marks.format == formatCluster && d.ID == "" {
 		return fmt.Errorf("%s is damaged: it names no directory.id; restore it from a backup, or choose another data directory with --data",
 			filepath.Join(d.Path, propertiesName))
 	}
-	return d.writeIdentity(d.marks)
+	return nil
 }
+
+// Migrate gives an older directory FormatMin. It must succeed before clients are served. Open does not call it, because a
+// refused start must leave the directory to its release, and a full disk has room only when its store has started.
+func (d *Dir) Migrate() error { return d.mark(func(m *marks) { m.format = max(m.format, FormatMin) }) }
 
 // MayHaveUnsignedLetters reports whether a release that does not sign dead letters may have written the newest ones.
 func (d *Dir) MayHaveUnsignedLetters() bool { return d.currentMarks().unsignedLetters }

@@ -27,22 +27,22 @@ func storedMarks(t *testing.T, path string, change func(*Dir) error) marks {
 	return parseProperties(text).marks()
 }
 
-func TestOpenMigratesOldFormatsWithTheirMarks(t *testing.T) {
+func TestMigrateKeepsTheMarksOfOldFormats(t *testing.T) {
 	keep := func(*Dir) error { return nil }
-	join := func(d *Dir) error { return d.Join("c", 1) }
+	migrate := (*Dir).Migrate
 	for name, row := range map[string]struct {
 		text   string
 		change func(*Dir) error
 		want   marks
 	}{
-		"first release":           {"format=1", keep, marks{format: 10, unsignedLetters: true}},
-		"users":                   {"format=3", keep, marks{format: 10, users: true, unsignedLetters: true}},
-		"first journal":           {"format=4\nusers=true", keep, marks{format: 10, users: true, journal: true, unsignedLetters: true}},
-		"raised by the journal":   {"format=8\njournal=true\nlasting.format=0", keep, marks{format: 10, journal: true, unsignedLetters: true}},
-		"signed letters":          {"format=8\njournal=true\nlasting.format=7", keep, marks{format: 10, journal: true}},
+		"first release":           {"format=1", migrate, marks{format: 10, unsignedLetters: true}},
+		"users":                   {"format=3", migrate, marks{format: 10, users: true, unsignedLetters: true}},
+		"first journal":           {"format=4\nusers=true", migrate, marks{format: 10, users: true, journal: true, unsignedLetters: true}},
+		"raised by the journal":   {"format=8\njournal=true\nlasting.format=0", migrate, marks{format: 10, journal: true, unsignedLetters: true}},
+		"signed letters":          {"format=8\njournal=true\nlasting.format=7", migrate, marks{format: 10, journal: true}},
 		"first signed letter":     {"format=6", (*Dir).MarkLettersSigned, marks{format: 10}},
-		"broker before admission": {"format=2\ndirectory.id=d", keep, marks{format: 2}},
-		"admitted broker":         {"format=3\ndirectory.id=d", join, marks{format: 10, users: true}},
+		"refused start":           {"format=2\ndirectory.id=d", keep, marks{format: 2}},
+		"broker":                  {"format=3\ndirectory.id=d", migrate, marks{format: 10, users: true}},
 		"feature of this release": {"format=10\nusers=true", (*Dir).RaiseFormat, marks{format: 11, users: true}},
 		"journal of this release": {"format=11", func(d *Dir) error { return d.MarkJournal(true) }, marks{format: 11, journal: true}},
 		"first user":              {"format=10", (*Dir).MarkUsers, marks{format: 10, users: true}},

@@ -63,7 +63,7 @@ const (
 	// KindJetStream is a message on a subject of JetStream's API, for the broker that runs the consumer groups. It has
 	// no answer.
 	KindJetStream Kind = 4
-	// KindJetStreamUser is the same from a client that has logged in. Only brokers of level 4 get it.
+	// KindJetStreamUser is the same from a client that has logged in.
 	KindJetStreamUser Kind = 7
 	// KindAppend is a group of records for a partition.
 	KindAppend Kind = 8
@@ -79,7 +79,7 @@ const (
 	KindMoved Kind = 13
 	// KindTrim deletes the first records of a partition.
 	KindTrim Kind = 14
-	// KindAsk is a question about the messages of a stream with limits. Only brokers of level 5 get it.
+	// KindAsk is a question about the messages of a stream with limits.
 	KindAsk Kind = 15
 
 	// KindFetch asks a leader for the records that a follower lacks, and acknowledges the earlier ones.

@@ -22,7 +22,7 @@ import (
 //	| 32 hex   | 4         | 8           | 4     | 4          | 8      | 8              | 8         | 8       |
 //	+----------+-----------+-------------+-------+------------+--------+----------------+-----------+---------+
 //
-// The byte 1 follows if the topic is tiered. Only brokers of level 7 have such topics.
+// The byte 1 follows if the topic is tiered.
 //
 // Its answer, with batches or the text of a refusal at the end. Only the batches have checksums:
 //
@@ -40,7 +40,6 @@ import (
 //	+-----------------+------------------------+-------------------------+
 //
 // If the batches are from the cleaned part of a log, the kind is replyCleaned, and a commitlog.Origin precedes them.
-// Only brokers of level 5 have such logs.
 //
 //	+-------+-------+--------+
 //	| clean | reach | purged |

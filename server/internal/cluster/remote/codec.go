@@ -109,7 +109,7 @@ type state struct {
 const stateBytes = 8*8 + 2*4
 
 // flagStable in the number of segments means that more follows the texts: stable and openedBound in eight bytes each,
-// and the update of the hidden offsets after its length in four. Only a cluster of level 7 has transactions.
+// and the update of the hidden offsets after its length in four.
 const flagStable = 1 << 31
 
 // flagTiered likewise means that startFault and eight bytes of localStart follow the texts, before the part of flagStable.
@@ -226,7 +226,7 @@ const (
 	outcomeOK      byte = 0 // the state and data follow
 	outcomeFailed  byte = 1 // the state and a fault follow
 	outcomeUnknown byte = 2 // the broker does not lead the partition: a fault follows
-	outcomeRemoved byte = 3 // outcomeOK with removals, only in a cluster of level 5
+	outcomeRemoved byte = 3 // outcomeOK with removals
 )
 
 // fault is an error as JSON.
@@ -289,9 +289,9 @@ const (
 	flagEpoch      byte = 4   // the leader epoch follows the number of records, in four bytes
 	flagLeaderOnly byte = 8   // acks=1
 	flagChains     byte = 16  // in place of conditions: the number of batches, and the chain of each, in four bytes each
-	flagSchedules  byte = 32  // Forwarded.SchedulesChecked; from level 7
+	flagSchedules  byte = 32  // Forwarded.SchedulesChecked
 	flagNoRollup   byte = 64  // Forwarded.RollupDenied
-	flagAtomic     byte = 128 // the conditions are followed by Conditions.Atomic of each record, in two bytes; from level 7
+	flagAtomic     byte = 128 // the conditions are followed by Conditions.Atomic of each record, in two bytes
 	conditionBytes      = 16 + 8 + 16
 )
 

@@ -43,6 +43,9 @@ func (s *Server) start(ctx context.Context) (err error) {
 	if err := s.cfg.CheckRisks(!s.broker.Users().Current().IsEmpty()); err != nil {
 		return err
 	}
+	if err := s.data.Migrate(); err != nil {
+		return err
+	}
 	identity := s.newIdentity()
 	if err := s.startLayers(identity, begin); err != nil {
 		return err

@@ -24,8 +24,8 @@ func TestRunWithRulesHasTheFormatOfThePreviousRelease(t *testing.T) {
 	to.run(asRoot+"trunkline acl ls ann", 0, "topic:pay>")
 }
 
-// withoutLevels passes one connection to a server, and hides the level of a plan from it.
-func withoutLevels(t *testing.T, server string) string {
+// withLevel passes one connection to a server, and replaces the level that the server reports for a restore with one digit.
+func withLevel(t *testing.T, server, level string) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	out, err := net.Dial("tcp", server)
@@ -42,9 +42,9 @@ func withoutLevels(t *testing.T, server string) string {
 			return
 		}
 		defer in.Close()
-		tasks.Go(func() { _, _ = io.Copy(in, out) })
-		for lines := bufio.NewScanner(in); lines.Scan(); {
-			_, _ = io.WriteString(out, strings.ReplaceAll(lines.Text(), `"level"`, `"other"`)+"\r\n")
+		tasks.Go(func() { _, _ = io.Copy(out, in) })
+		for lines := bufio.NewScanner(out); lines.Scan(); {
+			_, _ = io.WriteString(in, strings.ReplaceAll(lines.Text(), `"level":11`, `"level": `+level)+"\r\n")
 		}
 	})
 	return listener.Addr().String()
@@ -61,6 +61,7 @@ func TestEarlierServerGetsNoStreamWithManySubjects(t *testing.T) {
 	api(t, dialNATS(source), "STREAM.CREATE.S", `{"name":"S","subjects":[`+subjects+"]}")
 	from.run("trunkline topic create plain && trunkline backup "+dir+" && cat "+dir+"/runs/000001.json", 0, `{"format":6`)
 	restore := "trunkline restore " + dir + " --server "
-	to.run(restore+withoutLevels(t, other.Client), 1, "too old for topic S")
-	to.run(restore+withoutLevels(t, other.Client)+" --topic plain", 0, "Restored 1 topic")
+	to.run(restore+withLevel(t, other.Client, "9"), 1, "too old for topic S")
+	to.run(restore+withLevel(t, other.Client, "8")+" --topic plain", 1, "too old for this program")
+	to.run(restore+withLevel(t, other.Client, "9")+" --topic plain", 0, "Restored 1 topic")
 }
