@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
 	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
@@ -160,7 +161,7 @@ func read(ctx context.Context, l *logdir.Log, start, end record.Offset) ([]strin
 	var values []string
 	for {
 		b, err := r.Next(ctx, end)
-		if errors.Is(err, logdir.ErrEnd) {
+		if errors.Is(err, logio.ErrEnd) {
 			return values, nil
 		}
 		if err != nil {
@@ -184,8 +185,8 @@ func read(ctx context.Context, l *logdir.Log, start, end record.Offset) ([]strin
 }
 
 // group makes batches of values that follow the log's end.
-func group(l *logdir.Log, batches [][]string) logdir.Group {
-	g := logdir.Group{Base: l.End(), Next: l.End()}
+func group(l *logdir.Log, batches [][]string) logio.WriteGroup {
+	g := logio.WriteGroup{Base: l.End(), Next: l.End()}
 	for _, values := range batches {
 		var b record.Builder
 		b.Reset(nil)

@@ -5,6 +5,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
@@ -109,7 +110,7 @@ func script() []step {
 		}},
 		{"a failed sync", func(w *world) {
 			w.m.core.Inject(faultfs.Fault{Match: logFiles(faultfs.Sync), Err: syscall.EIO})
-			if err := w.append("safe", []int{100}, []int{600}); !errors.Is(err, logdir.ErrUnknown) {
+			if err := w.append("safe", []int{100}, []int{600}); !errors.Is(err, logio.ErrUnknown) {
 				w.t.Fatalf("append with a failed sync: %v", err)
 			}
 			w.recoverFence()
@@ -170,7 +171,7 @@ func journalScript() []step {
 			w.restartPlugin(false)
 		}},
 		{"a failed sync of the journal", failAt(faultfs.On(faultfs.Sync, journal.Name), func(w *world) {
-			if err := w.append("lazy", []int{9}); !errors.Is(err, logdir.ErrUnknown) {
+			if err := w.append("lazy", []int{9}); !errors.Is(err, logio.ErrUnknown) {
 				w.t.Fatalf("append with a failed sync: %v", err)
 			}
 		})},

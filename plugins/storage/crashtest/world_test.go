@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
 	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -200,7 +201,7 @@ func (w *world) append(topic string, batches ...[]int) error {
 	err := l.Append(ctx, g)
 	w.change(topic, func(h *history) {
 		switch {
-		case errors.Is(err, logdir.ErrUnknown): // it may be there, until a recovery has decided
+		case errors.Is(err, logio.ErrUnknown): // it may be there, until a recovery has decided
 		case err != nil:
 			h.cut(before)
 			h.refused = append(h.refused, flat...)
@@ -236,7 +237,7 @@ func (w *world) putJournaled(topic string) {
 // refuse is append that must fail with certainty, with a full disk.
 func (w *world) refuse(topic string, batches ...[]int) {
 	w.t.Helper()
-	var full *logdir.FullError
+	var full *logio.FullError
 	if err := w.append(topic, batches...); !errors.As(err, &full) {
 		w.t.Fatalf("append to %s on a full disk: %v", topic, err)
 	}

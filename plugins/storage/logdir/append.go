@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -15,7 +16,7 @@ import (
 )
 
 // epochOf returns the leader epoch of the batches, or an error if they have different ones.
-func epochOf(g Group) (record.Epoch, error) {
+func epochOf(g logio.WriteGroup) (record.Epoch, error) {
 	epoch := record.Batch(g.Bytes).Epoch()
 	at := 0
 	for rest := range g.Parts {
@@ -41,7 +42,7 @@ func epochOf(g Group) (record.Epoch, error) {
 // After these errors g is certainly not in the log: *FullError, *TooManyError, ErrNoStore (a roll found no plugin until
 // ctx ended), ErrFenced and ErrClosed. After ErrUnknown, g may or may not be in the log, and the directory is fenced.
 // ctx limits the wait for a plugin but not for the disk.
-func (l *Log) Append(ctx context.Context, g Group) error {
+func (l *Log) Append(ctx context.Context, g logio.WriteGroup) error {
 	err := l.appendOnce(ctx, g)
 	if needsReserve(g, err) && l.Compacts() && l.BorrowReserve(ctx) == nil {
 		return l.appendOnce(ctx, g)
@@ -49,15 +50,15 @@ func (l *Log) Append(ctx context.Context, g Group) error {
 	return err
 }
 
-func needsReserve(g Group, err error) bool {
+func needsReserve(g logio.WriteGroup, err error) bool {
 	if err == nil || !g.Urgent {
 		return false
 	}
-	_, isFull := errors.AsType[*FullError](err)
+	_, isFull := errors.AsType[*logio.FullError](err)
 	return isFull
 }
 
-func (l *Log) appendOnce(ctx context.Context, g Group) error {
+func (l *Log) appendOnce(ctx context.Context, g logio.WriteGroup) error {
 	w, err := l.begin(ctx, g)
 	if err != nil {
 		return err
@@ -92,7 +93,7 @@ type appendSlot struct {
 }
 
 // begin reserves the end of the active segment for g. If g does not fit, it rolls the log first.
-func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
+func (l *Log) begin(ctx context.Context, g logio.WriteGroup) (appendSlot, error) {
 	size := int64(g.Size())
 	pinned := l.dir.pinned()
 	epoch, err := epochOf(g)
@@ -172,7 +173,7 @@ func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 
 // journalEntryLocked returns the entry for g. It is empty if g is too large for the journal, or if a replay could not
 // restore it.
-func (l *Log) journalEntryLocked(g Group) journal.Entry {
+func (l *Log) journalEntryLocked(g logio.WriteGroup) journal.Entry {
 	own := &l.durable.journal
 	active := l.activeLocked()
 	followsDurableBatch := active.size > 0 && own.anchor != (journal.Anchor{}) && l.durable.end() == g.Base
@@ -207,7 +208,7 @@ func (l *Log) checkSize(file vfs.File, want int64) error {
 }
 
 // write writes g at the slot's position and syncs it if required.
-func (l *Log) write(w *appendSlot, g Group) error {
+func (l *Log) write(w *appendSlot, g logio.WriteGroup) error {
 	err := l.checkSize(w.file, w.pos)
 	if err != nil {
 		return err
@@ -252,7 +253,7 @@ const pieceBytes = 256 << 10
 //
 // On an idle disk, this shortens the sync of 1 MiB from 1.1 ms to 0.9 ms. On a busy one, the additional requests cost a
 // tenth of the throughput.
-func (w *appendSlot) writeGroup(g Group, early bool) error {
+func (w *appendSlot) writeGroup(g logio.WriteGroup, early bool) error {
 	from := w.pos
 	pos := w.pos
 	end := w.pos + int64(g.Size())
@@ -288,13 +289,13 @@ func (l *Log) undoWrite(w *appendSlot, cause error) error {
 	if !errors.Is(cause, syscall.EFBIG) { // EFBIG means that the file is too large, not that the disk is full
 		l.dir.setFull(cause)
 	}
-	return &FullError{Err: cause}
+	return &logio.FullError{Err: cause}
 }
 
 func (l *Log) fenceUnknown(doing string, err error) error {
 	err = fmt.Errorf("%s on %s: %w", doing, l.part, err)
 	l.dir.Fence(err)
-	return fmt.Errorf("%w: %w", ErrUnknown, err)
+	return fmt.Errorf("%w: %w", logio.ErrUnknown, err)
 }
 
 // isFull reports whether a write failed for lack of space. Then at most a part of the data was written.
@@ -303,7 +304,7 @@ func isFull(err error) bool {
 }
 
 // confirmLocked moves the end of the log past g. It returns the range that the kernel should start to write to disk.
-func (l *Log) confirmLocked(g Group, w *appendSlot) byteRange {
+func (l *Log) confirmLocked(g logio.WriteGroup, w *appendSlot) byteRange {
 	active := l.activeLocked()
 	active.written = time.Now()
 	l.setBusyLocked(true)

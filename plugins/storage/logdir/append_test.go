@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -19,7 +20,7 @@ func TestFullDiskIsADefiniteFailure(t *testing.T) {
 			l := b.open(true, 1<<20)
 			mustAdd(t, l, "a")
 			b.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Write, "*.log"), Err: errno, Short: 30})
-			var full *logdir.FullError
+			var full *logio.FullError
 			if err := add(l, "lost"); !errors.As(err, &full) || !errors.Is(err, errno) {
 				t.Fatalf("got %v", err)
 			}
@@ -60,7 +61,7 @@ func TestUnknownOutcomeFencesTheDirectoryAndRecoveryCutsAtTheLastSync(t *testing
 			mustAdd(t, l, "a", "b")
 			fenced := b.dir.Fenced()
 			b.fs.Inject(fault)
-			if err := add(l, "unknown"); !errors.Is(err, logdir.ErrUnknown) {
+			if err := add(l, "unknown"); !errors.Is(err, logio.ErrUnknown) {
 				t.Fatalf("got %v", err)
 			}
 			select {
@@ -93,7 +94,7 @@ func TestFailedCutAfterAFullDiskIsUnknown(t *testing.T) {
 			mustAdd(t, l, "a")
 			b.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Write, "*.log"), Err: syscall.ENOSPC, Short: 30})
 			b.fs.Inject(faultfs.Fault{Match: faultfs.On(op, "*.log"), Err: syscall.EIO})
-			if err := add(l, "unknown"); !errors.Is(err, logdir.ErrUnknown) {
+			if err := add(l, "unknown"); !errors.Is(err, logio.ErrUnknown) {
 				t.Fatalf("got %v", err)
 			}
 		})
@@ -105,7 +106,7 @@ func TestTwoFencesInARowTakeTheDirectoryOffline(t *testing.T) {
 	l := b.open(true, 1<<20)
 	for range 2 {
 		b.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Sync, "*.log"), Err: syscall.EIO})
-		if err := add(l, "x"); !errors.Is(err, logdir.ErrUnknown) {
+		if err := add(l, "x"); !errors.Is(err, logio.ErrUnknown) {
 			t.Fatal(err)
 		}
 		if b.dir.Healthy() == nil {

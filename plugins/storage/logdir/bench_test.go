@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -173,7 +174,7 @@ func appendFor(b *testing.B, under string, o load) float64 {
 			one := kibibytes4()
 			bytes := slices.Repeat([]byte(one), batches)
 			for time.Since(start) < syncRun {
-				g := logdir.Group{Bytes: bytes, Base: l.End(), Next: l.End()}
+				g := logio.WriteGroup{Bytes: bytes, Base: l.End(), Next: l.End()}
 				for at := 0; at < len(bytes); at += len(one) {
 					batch := record.Batch(bytes[at : at+len(one)])
 					batch.SetBase(g.Next)

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
@@ -256,7 +257,7 @@ func (d *Dir) makeRoom(ctx context.Context) error {
 			return nil
 		}
 		if err := ctx.Err(); err != nil {
-			return fmt.Errorf("%w: %w", ErrNoDescriptor, err)
+			return fmt.Errorf("%w: %w", logio.ErrNoDescriptor, err)
 		}
 		if err := d.fenceErr(); err != nil {
 			return err

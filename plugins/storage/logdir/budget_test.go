@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -54,7 +55,7 @@ func TestFencedDirectoryDoesNotBlockOthers(t *testing.T) {
 	set := logdir.Settings{SegmentBytes: 1 << 20}
 	logsA := a.openMany(2, true, set)
 	a.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Sync, "*.log"), Err: syscall.EIO})
-	if err := add(logsA[0], "unknown"); !errors.Is(err, logdir.ErrUnknown) {
+	if err := add(logsA[0], "unknown"); !errors.Is(err, logio.ErrUnknown) {
 		t.Fatal(err)
 	}
 	logsB := b.openMany(3, true, set) // with the one descriptor that is left

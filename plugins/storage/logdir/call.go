@@ -9,6 +9,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/iolock"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 )
 
@@ -52,7 +53,7 @@ func (d *Dir) waitForPlugin(ctx context.Context) (*Plugin, error) {
 		offline := d.offlineLocked()
 		d.mu.Unlock()
 		if offline {
-			return nil, fmt.Errorf("%w: %w", ErrNoStore, ErrOffline)
+			return nil, fmt.Errorf("%w: %w", logio.ErrNoStore, ErrOffline)
 		}
 		if p != nil {
 			return p, nil
@@ -60,7 +61,7 @@ func (d *Dir) waitForPlugin(ctx context.Context) (*Plugin, error) {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil, fmt.Errorf("%w: %w", ErrNoStore, context.Cause(ctx))
+			return nil, fmt.Errorf("%w: %w", logio.ErrNoStore, context.Cause(ctx))
 		}
 	}
 }
@@ -153,14 +154,14 @@ func (d *Dir) mayOpen(part storage.Partition, p *Plugin) error {
 		return known.err
 	}
 	if !d.calls.opens.TryLock() {
-		return fmt.Errorf("%w: it will be replaced when no other partition is being opened: %w", ErrNoStore, known.err)
+		return fmt.Errorf("%w: it will be replaced when no other partition is being opened: %w", logio.ErrNoStore, known.err)
 	}
 	defer d.calls.opens.Unlock()
 	if !d.calls.kills.MayKill(part) {
-		return fmt.Errorf("%w: it was replaced for this reason before, and keeps running for now: %w", ErrNoStore, known.err)
+		return fmt.Errorf("%w: it was replaced for this reason before, and keeps running for now: %w", logio.ErrNoStore, known.err)
 	}
 	d.kill(p, known.err)
-	return fmt.Errorf("%w: it is being replaced: %w", ErrNoStore, known.err)
+	return fmt.Errorf("%w: it is being replaced: %w", logio.ErrNoStore, known.err)
 }
 
 // kill ends p's process. Calls then wait for the next plugin.
@@ -192,7 +193,7 @@ func (l *Log) runExclusive(ctx context.Context, f func() error) error {
 		select {
 		case l.callMu <- struct{}{}:
 		case <-ctx.Done():
-			return fmt.Errorf("%w: another call for %s is still in progress: %w", ErrNoStore, l.part, context.Cause(ctx))
+			return fmt.Errorf("%w: another call for %s is still in progress: %w", logio.ErrNoStore, l.part, context.Cause(ctx))
 		}
 	}
 	defer func() { <-l.callMu }()
@@ -229,16 +230,16 @@ func (l *Log) callOnce(ctx context.Context, f func(p *Plugin) error) error {
 func (l *Log) callFailed(ctx context.Context, p *Plugin, err error) error {
 	switch {
 	case errors.Is(err, storage.ErrFull) && l.dir.pinned():
-		return &FullError{Err: err} // other partitions can still write to their open files
+		return &logio.FullError{Err: err} // other partitions can still write to their open files
 	case errors.Is(err, storage.ErrFull):
 		l.dir.setFull(err)
-		return &FullError{Err: err}
+		return &logio.FullError{Err: err}
 	case errors.Is(err, storage.ErrHeldMismatch):
 		return l.recoverLater(p, err)
 	}
 	l.dir.kill(p, err)
 	if ctx.Err() != nil {
-		return fmt.Errorf("%w: %w", ErrNoStore, err)
+		return fmt.Errorf("%w: %w", logio.ErrNoStore, err)
 	}
 	l.dir.log.Warn("storage plugin is replaced after a failed call; will retry", "partition", l.part.Address(), "err", err)
 	return nil

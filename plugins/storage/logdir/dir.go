@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/internal/iolock"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -390,7 +391,7 @@ func (d *Dir) Healthy() error {
 	case d.fence != nil:
 		return fmt.Errorf("%w: %w", ErrFenced, d.fence)
 	case d.full != nil:
-		return &FullError{Err: d.full}
+		return &logio.FullError{Err: d.full}
 	}
 	return nil
 }

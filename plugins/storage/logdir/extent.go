@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -36,7 +37,7 @@ type Extent struct {
 func (l *Log) Extent(ctx context.Context, off, end record.Offset, limit int64) (*Extent, error) {
 	for {
 		if off >= end {
-			return nil, ErrEnd
+			return nil, logio.ErrEnd
 		}
 		s, err := l.segmentFor(off)
 		if err != nil {
@@ -47,13 +48,13 @@ func (l *Log) Extent(ctx context.Context, off, end record.Offset, limit int64) (
 		last := n > 0 && s == l.segments[n-1]
 		l.mu.Unlock()
 		if off == next && !last { // the log was rolled after segmentFor, and off is now in the next segment
-			return nil, fmt.Errorf("read %s@%d: %w", l.part, off, ErrMoved)
+			return nil, fmt.Errorf("read %s@%d: %w", l.part, off, logio.ErrMoved)
 		}
 		e, err := l.extent(ctx, s, size, bounds{off: off, end: end, limit: limit})
-		if errors.Is(err, ErrMoved) && !l.has(s) {
+		if errors.Is(err, logio.ErrMoved) && !l.has(s) {
 			continue
 		}
-		if errors.Is(err, ErrEnd) && !last {
+		if errors.Is(err, logio.ErrEnd) && !last {
 			off = next // compaction removed the last batches of this segment: continue in the next one
 			continue
 		}
@@ -130,7 +131,7 @@ func (e *Extent) measure(at place, size int64, b bounds) error {
 
 func (e *Extent) checkFound(off record.Offset) error {
 	if e.position < 0 {
-		return fmt.Errorf("read %s@%d: %w", e.log.part, off, ErrEnd)
+		return fmt.Errorf("read %s@%d: %w", e.log.part, off, logio.ErrEnd)
 	}
 	return nil
 }
@@ -143,7 +144,7 @@ func (e *Extent) header(pos int64) (record.Batch, error) {
 		_, err = record.SizeOf(h[:])
 	}
 	if err != nil {
-		return nil, &CorruptError{Partition: e.log.part, Segment: e.segment.base, Position: pos, Offset: e.Next, Err: err}
+		return nil, &logio.CorruptError{Partition: e.log.part, Segment: e.segment.base, Position: pos, Offset: e.Next, Err: err}
 	}
 	return record.Batch(h[:]), nil
 }

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -43,7 +43,7 @@ func TestExtentsHoldWholeBatchesWithinTheirBounds(t *testing.T) {
 	} else {
 		e.Release()
 	}
-	if _, err := l.Extent(ctx, l.End(), l.End(), 1<<20); !errors.Is(err, logdir.ErrEnd) {
+	if _, err := l.Extent(ctx, l.End(), l.End(), 1<<20); !errors.Is(err, logio.ErrEnd) {
 		t.Errorf("at the end: %v", err)
 	}
 }

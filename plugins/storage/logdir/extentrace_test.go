@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -31,7 +32,7 @@ func TestExtentDuringTruncationFailsOnlyWithTransientErrors(t *testing.T) {
 				switch {
 				case err == nil:
 					e.Release()
-				case !errors.Is(err, logdir.ErrMoved) && !errors.Is(err, logdir.ErrTruncating) && !errors.Is(err, storage.ErrNotOpen):
+				case !errors.Is(err, logio.ErrMoved) && !errors.Is(err, logdir.ErrTruncating) && !errors.Is(err, storage.ErrNotOpen):
 					t.Error(err)
 					return
 				}

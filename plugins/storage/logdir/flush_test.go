@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
 	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
@@ -160,7 +161,7 @@ func TestAppendsWaitWhileTheNextFlushIsFull(t *testing.T) {
 				for range s.logs {
 					if err := <-results; failure == nil {
 						noError(t, err)
-					} else if !errors.Is(err, logdir.ErrUnknown) {
+					} else if !errors.Is(err, logio.ErrUnknown) {
 						t.Errorf("an append returns %v", err)
 					}
 				}

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -109,7 +110,7 @@ func TestCompactedLogIsReadFromEveryOffset(t *testing.T) {
 			var got []record.Offset
 			for {
 				batch, err := r.Next(ctx, 71)
-				if errors.Is(err, logdir.ErrEnd) {
+				if errors.Is(err, logio.ErrEnd) {
 					break
 				}
 				if err != nil {
@@ -146,7 +147,7 @@ func TestCompactedLogIsFetchedFromEveryOffset(t *testing.T) {
 			var got []record.Offset
 			for at := off; ; {
 				e, err := l.Extent(ctx, at, 71, limit)
-				if errors.Is(err, logdir.ErrEnd) {
+				if errors.Is(err, logio.ErrEnd) {
 					break
 				}
 				if err != nil {
@@ -204,7 +205,7 @@ func TestGapsAboveTheAdoptedLogAreDamage(t *testing.T) {
 	if _, err := r.Next(context.Background(), l.End()); err != nil {
 		t.Fatal(err)
 	}
-	var damage *logdir.CorruptError
+	var damage *logio.CorruptError
 	if _, err := r.Next(context.Background(), l.End()); !errors.As(err, &damage) || damage.Offset != 71 {
 		t.Errorf("got %v", err)
 	}

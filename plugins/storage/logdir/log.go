@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -111,7 +112,7 @@ func (l *Log) refusalLocked() error {
 	case stateOffline, stateRejected:
 		return l.outage.reason
 	case stateClosed:
-		return ErrClosed
+		return logio.ErrClosed
 	}
 	return nil
 }
@@ -230,7 +231,7 @@ func (l *Log) install(a storage.Opened, p *Plugin) error {
 	if l.state == stateClosed || p != nil && !l.dir.isPlugin(p) {
 		err = errReplaced
 		if l.state == stateClosed { // the log was deleted while it was being opened
-			err = ErrClosed
+			err = logio.ErrClosed
 		}
 		if in := (inode{a.Lease.Dev, a.Lease.Ino}); l.state != stateParked || l.activeLocked().inode != in {
 			l.dir.releaseInode(in)
@@ -375,7 +376,7 @@ func (l *Log) closeFiles(to state, cause error) {
 
 // closeLocal closes the log without a call to the plugin.
 func (l *Log) closeLocal() {
-	l.closeFiles(stateClosed, ErrClosed)
+	l.closeFiles(stateClosed, logio.ErrClosed)
 	l.dir.mu.Lock()
 	l.dir.logs.remove(l)
 	if errors.Is(l.dir.calls.failed[l.part].err, ErrLostRecords) {
@@ -499,10 +500,10 @@ func (l *Log) FirstSince(ctx context.Context, ms int64) record.Offset {
 }
 
 // Stats returns the current offsets and size of the log.
-func (l *Log) Stats() Stats {
+func (l *Log) Stats() logio.Stats {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return Stats{LogStart: l.start.offset, Confirmed: l.confirmed, Segments: len(l.segments), Bytes: l.bytesLocked(), Down: l.refusalLocked()}
+	return logio.Stats{LogStart: l.start.offset, Confirmed: l.confirmed, Segments: len(l.segments), Bytes: l.bytesLocked(), Down: l.refusalLocked()}
 }
 
 // LogStart returns the offset of the first record.

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -118,14 +119,14 @@ func (b *bench) open(create bool, segmentBytes int64) *logdir.Log {
 }
 
 // group makes a batch of values at the end of l.
-func group(l *logdir.Log, values ...string) logdir.Group {
+func group(l *logdir.Log, values ...string) logio.WriteGroup {
 	var b record.Builder
 	b.Reset(nil)
 	for i, v := range values {
 		b.Append(&record.Record{Timestamp: int64(1000 + i), Value: []byte(v)})
 	}
 	batch := b.Finish(l.End(), l.Epoch())
-	return logdir.Group{Bytes: batch, Base: batch.BaseOffset(), Next: batch.NextOffset(), MaxTimestamp: batch.MaxTimestamp()}
+	return logio.WriteGroup{Bytes: batch, Base: batch.BaseOffset(), Next: batch.NextOffset(), MaxTimestamp: batch.MaxTimestamp()}
 }
 
 // addParts appends one group that has a part for each value.
@@ -163,7 +164,7 @@ func read(t *testing.T, l *logdir.Log, off record.Offset) (values []string) {
 	var rec record.Record
 	for {
 		b, err := r.Next(ctx, l.End())
-		if errors.Is(err, logdir.ErrEnd) {
+		if errors.Is(err, logio.ErrEnd) {
 			return values
 		}
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/internal/iolock"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
@@ -235,12 +236,12 @@ func (l *Log) unparkFailed(p *Plugin, err error) (retry bool, _ error) {
 	switch {
 	case errors.Is(err, storage.ErrFull):
 		l.dir.setFull(err)
-		return false, &FullError{Err: err}
+		return false, &logio.FullError{Err: err}
 	case storage.IsAnswer(err) && !errors.Is(err, storage.ErrLeaseHeld):
 		return false, l.recoverLater(p, err)
 	}
 	l.dir.kill(p, err)
-	return true, fmt.Errorf("%w: %w", ErrNoStore, err)
+	return true, fmt.Errorf("%w: %w", logio.ErrNoStore, err)
 }
 
 // resetParked prepares a parked log for use after a fence. It closes the descriptors, so that later reads get new ones
@@ -292,7 +293,7 @@ func (l *Log) pauseUnlessParked(ctx context.Context) (isPaused bool, _ error) {
 	defer l.mu.Unlock()
 	for l.use.paused {
 		if ctx.Err() != nil {
-			return false, fmt.Errorf("%w: another change of %s is still in progress: %w", ErrNoStore, l.part, context.Cause(ctx))
+			return false, fmt.Errorf("%w: another change of %s is still in progress: %w", logio.ErrNoStore, l.part, context.Cause(ctx))
 		}
 		l.use.idle.Wait()
 	}

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -132,7 +133,7 @@ func TestParkedLogsOutliveAFence(t *testing.T) {
 		mustAdd(t, logs[i%6], fmt.Sprintf("v%d", i))
 	}
 	b.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Write, "*.log"), Err: syscall.EIO, Short: 10})
-	if err := add(logs[5], "unknown"); !errors.Is(err, logdir.ErrUnknown) {
+	if err := add(logs[5], "unknown"); !errors.Is(err, logio.ErrUnknown) {
 		t.Fatal(err)
 	}
 	b.fs.Clear()
@@ -297,7 +298,7 @@ func readAll(t *testing.T, l *logdir.Log) {
 			}
 			r.Idle()
 		}
-		if err != nil && !errors.Is(err, logdir.ErrMoved) && !errors.Is(err, logdir.ErrEnd) {
+		if err != nil && !errors.Is(err, logio.ErrMoved) && !errors.Is(err, logio.ErrEnd) {
 			t.Errorf("read at %d: %v", off, err)
 			return
 		}
@@ -382,7 +383,7 @@ func TestExtentsHoldNoMoreThanTheBudget(t *testing.T) {
 	for _, l := range logs {
 		e, err := l.Extent(ctx, 0, 1, 1<<20)
 		switch {
-		case errors.Is(err, logdir.ErrNoDescriptor):
+		case errors.Is(err, logio.ErrNoDescriptor):
 			crowded++
 		case err != nil:
 			t.Fatal(err)

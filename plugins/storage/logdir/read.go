@@ -8,6 +8,7 @@ import (
 	"sort"
 	"sync"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -32,9 +33,9 @@ type Reader struct {
 	gaps record.Offset // offset below which batches may be missing
 	// next is the first offset not yet delivered.
 	next record.Offset
-	buf  *[]byte       // nil while idle
-	r, w int           // (*buf)[r:w] holds the bytes of the file from pos on
-	bad  *CorruptError // damage at pos; nil after Skip
+	buf  *[]byte             // nil while idle
+	r, w int                 // (*buf)[r:w] holds the bytes of the file from pos on
+	bad  *logio.CorruptError // damage at pos; nil after Skip
 
 	admit func(bytes int) error // may be nil
 }
@@ -50,7 +51,7 @@ func (l *Log) NewReader(ctx context.Context, from record.Offset) (*Reader, error
 		return nil, err
 	}
 	_, at, err := l.open(ctx, ctx, s, from)
-	if errors.Is(err, ErrMoved) && !l.has(s) {
+	if errors.Is(err, logio.ErrMoved) && !l.has(s) {
 		return l.NewReader(ctx, from)
 	}
 	if errors.Is(err, storage.ErrDamaged) { // Next finds and reports the damage
@@ -89,7 +90,7 @@ func (r *Reader) Next(ctx context.Context, end record.Offset) (record.Batch, err
 		}
 		if r.next >= end {
 			r.Idle()
-			return nil, ErrEnd
+			return nil, logio.ErrEnd
 		}
 		if err := r.advanceSegment(ctx); err != nil {
 			return nil, err
@@ -130,7 +131,7 @@ func (r *Reader) advanceSegment(ctx context.Context) error {
 	segments := r.log.segments
 	i := sort.Search(len(segments), func(i int) bool { return segments[i].base >= r.seg.base })
 	if i == len(segments) || segments[i] != r.seg {
-		return ErrMoved
+		return logio.ErrMoved
 	}
 	for r.pos >= segments[i].size && i+1 < len(segments) {
 		i++
@@ -240,7 +241,7 @@ func (r *Reader) acquireFile(ctx context.Context) (vfs.File, error) {
 }
 
 func (r *Reader) damaged(err error) error {
-	r.bad = &CorruptError{Partition: r.log.part, Segment: r.seg.base, Position: r.pos, Offset: max(r.at, r.next), Err: err}
+	r.bad = &logio.CorruptError{Partition: r.log.part, Segment: r.seg.base, Position: r.pos, Offset: max(r.at, r.next), Err: err}
 	return r.bad
 }
 

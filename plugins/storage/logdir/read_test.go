@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -60,7 +61,7 @@ func TestReaderRefusesAnImpossibleLength(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var damage *logdir.CorruptError
+	var damage *logio.CorruptError
 	_, err = r.Next(context.Background(), l.End())
 	if !errors.As(err, &damage) || damage.Offset != 0 || !strings.Contains(err.Error(), "claims") {
 		t.Error(err)
@@ -136,7 +137,7 @@ func TestDamageIsReportedAndSkipped(t *testing.T) {
 			if _, err := r.Next(context.Background(), l.End()); err != nil {
 				t.Fatal(err)
 			}
-			var damage *logdir.CorruptError
+			var damage *logio.CorruptError
 			for range 2 { // it stays until it is passed over
 				if _, err := r.Next(context.Background(), l.End()); !errors.As(err, &damage) || damage.Offset != 1 {
 					t.Fatalf("got %v", err)
@@ -162,7 +163,7 @@ func TestReadErrorIsDamageOfThatPlaceOnly(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var damage *logdir.CorruptError
+	var damage *logio.CorruptError
 	if _, err := r.Next(context.Background(), l.End()); !errors.As(err, &damage) || !errors.Is(err, syscall.EIO) {
 		t.Fatalf("got %v", err)
 	}

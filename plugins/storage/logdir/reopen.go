@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/reopen"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
@@ -117,7 +118,7 @@ func (l *Log) retry(ctx context.Context) {
 	}
 	d.mu.Unlock()
 	held := false
-	err := ErrNoStore
+	err := logio.ErrNoStore
 	if p != nil {
 		held, err = l.retryAt(ctx, p)
 	}
@@ -128,8 +129,8 @@ func (l *Log) retry(ctx context.Context) {
 	case err == nil:
 		d.log.Info("partition is online again", "partition", l.part.Address())
 		l.reopened()
-	case ctx.Err() != nil, errors.Is(err, ErrClosed):
-	case errors.Is(err, ErrNoStore), errors.Is(err, errReplaced):
+	case ctx.Err() != nil, errors.Is(err, logio.ErrClosed):
+	case errors.Is(err, logio.ErrNoStore), errors.Is(err, errReplaced):
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.outage.schedule.Postpone(time.Now())
@@ -195,7 +196,7 @@ func (l *Log) reopen(ctx context.Context, p *Plugin) error {
 	defer release()
 	held := req.Held
 	err := l.reopenWith(ctx, p, req, confirmed)
-	if errors.Is(err, ErrClosed) {
+	if errors.Is(err, logio.ErrClosed) {
 		return nil
 	}
 	if l.pluginEnded(ctx, err) {
@@ -355,7 +356,7 @@ func (l *Log) confirmHeld(a storage.Opened, held *storage.Held, p *Plugin) error
 	defer l.mu.Unlock()
 	switch {
 	case l.state == stateClosed:
-		return ErrClosed
+		return logio.ErrClosed
 	case p != nil && (l.file == nil || !l.dir.isPlugin(p)):
 		return errReplaced
 	case l.file == nil:

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -211,10 +212,10 @@ func TestPluginHoldingUnknownLeaseIsKilled(t *testing.T) {
 	if err := open(); !errors.Is(err, storage.ErrNoAnswer) {
 		t.Fatal(err)
 	}
-	if err := open(); !errors.Is(err, logdir.ErrNoStore) || len(killed) != 1 {
+	if err := open(); !errors.Is(err, logio.ErrNoStore) || len(killed) != 1 {
 		t.Fatalf("%v, ended %d times", err, len(killed))
 	}
-	if err := open(); !errors.Is(err, logdir.ErrNoStore) || len(killed) != 1 {
+	if err := open(); !errors.Is(err, logio.ErrNoStore) || len(killed) != 1 {
 		t.Fatalf("%v, ended %d times", err, len(killed))
 	}
 	reluctantStore(b, nil)
@@ -277,7 +278,7 @@ func TestImpossibleSegmentSizeIsReportedAsDamage(t *testing.T) {
 			break
 		}
 	}
-	var damage *logdir.CorruptError
+	var damage *logio.CorruptError
 	if !errors.As(err, &damage) {
 		t.Errorf("got %v", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
@@ -21,7 +22,7 @@ import (
 //
 // Mend checks the segment from its start, because damaged headers can lead a reader to a wrong position. It overwrites
 // only damaged batches, so a crash cannot add damage.
-func (l *Log) Mend(ctx context.Context, damage *CorruptError, fetch func(ctx context.Context, from record.Offset) ([]byte, error)) error {
+func (l *Log) Mend(ctx context.Context, damage *logio.CorruptError, fetch func(ctx context.Context, from record.Offset) ([]byte, error)) error {
 	l.use.rewriteMu.Lock()
 	defer l.use.rewriteMu.Unlock()
 	m := repairer{log: l, damage: damage, fetch: fetch}
@@ -34,7 +35,7 @@ func (l *Log) Mend(ctx context.Context, damage *CorruptError, fetch func(ctx con
 // repairer is the state of one call of Mend.
 type repairer struct {
 	log    *Log
-	damage *CorruptError
+	damage *logio.CorruptError
 	fetch  func(ctx context.Context, from record.Offset) ([]byte, error)
 
 	segment *segment
@@ -118,7 +119,7 @@ func (m *repairer) findSegment() (active bool, _ error) {
 	}
 	s := l.segmentAtLocked(m.damage.Segment)
 	if s.base != m.damage.Segment {
-		return false, ErrMoved
+		return false, logio.ErrMoved
 	}
 	m.segment = s
 	m.epochs = l.epochs.checkpoint
@@ -145,7 +146,7 @@ func (m *repairer) scan(ctx context.Context) (failure error) {
 			at = at.after(b)
 			continue
 		}
-		if local == nil || errors.Is(err, ErrUnknown) {
+		if local == nil || errors.Is(err, logio.ErrUnknown) {
 			return err
 		}
 		next := at.after(local)
@@ -223,7 +224,7 @@ func (m *repairer) restore(ctx context.Context, at place) (b record.Batch, err e
 	_, err = m.file.WriteAt(b, at.position)
 	switch {
 	case isFull(err):
-		return nil, &FullError{Err: err}
+		return nil, &logio.FullError{Err: err}
 	case err != nil:
 		return nil, m.log.fenceUnknown("write", err)
 	}
@@ -269,7 +270,7 @@ func (m *repairer) refreshSegment() error {
 	i := slices.Index(l.segments, s)
 	if i < 0 {
 		l.mu.Unlock()
-		return ErrMoved
+		return logio.ErrMoved
 	}
 	clear(s.ends)
 	s.missing = false

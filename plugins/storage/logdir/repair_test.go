@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
@@ -45,13 +46,13 @@ func (f *follower) fetch(_ context.Context, from record.Offset) ([]byte, error) 
 }
 
 // damage returns the first damage that a reader finds from an offset on, or nil.
-func (f *follower) damage(from record.Offset) (damage *logdir.CorruptError) {
+func (f *follower) damage(from record.Offset) (damage *logio.CorruptError) {
 	f.t.Helper()
 	r, err := f.log.NewReader(f.t.Context(), from)
 	for err == nil {
 		_, err = r.Next(f.t.Context(), f.log.End())
 	}
-	if !errors.As(err, &damage) && !errors.Is(err, logdir.ErrEnd) {
+	if !errors.As(err, &damage) && !errors.Is(err, logio.ErrEnd) {
 		f.t.Fatal(err)
 	}
 	return damage
@@ -85,7 +86,7 @@ func TestMendRestoresEveryByteAndFetchesOnlyItsBatch(t *testing.T) {
 			f.flip(segment, at)
 			damage := f.damage(0)
 			if damage == nil { // readers do not check the leader epoch
-				damage = &logdir.CorruptError{Segment: segment}
+				damage = &logio.CorruptError{Segment: segment}
 			}
 			f.fetched = nil
 			noError(t, f.log.Mend(t.Context(), damage, f.fetch))
@@ -166,7 +167,7 @@ func TestMendReportsFailures(t *testing.T) {
 	if !errors.Is(err, syscall.EPIPE) {
 		t.Errorf("failed fetch: %v", err)
 	}
-	if err := f.log.Mend(t.Context(), &logdir.CorruptError{Segment: 5}, f.fetch); !errors.Is(err, logdir.ErrMoved) {
+	if err := f.log.Mend(t.Context(), &logio.CorruptError{Segment: 5}, f.fetch); !errors.Is(err, logio.ErrMoved) {
 		t.Errorf("unknown segment: %v", err)
 	}
 	f.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Write, "*.log"), Err: syscall.ENOSPC})
@@ -174,7 +175,7 @@ func TestMendReportsFailures(t *testing.T) {
 		t.Errorf("full disk: %v", err)
 	}
 	f.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Sync, "*06.log"), Err: syscall.EIO})
-	if err := f.log.Mend(t.Context(), damage, f.fetch); !errors.Is(err, logdir.ErrUnknown) || f.dir.Healthy() == nil {
+	if err := f.log.Mend(t.Context(), damage, f.fetch); !errors.Is(err, logio.ErrUnknown) || f.dir.Healthy() == nil {
 		t.Errorf("failed sync: %v", err)
 	}
 }

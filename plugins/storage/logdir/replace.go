@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -49,7 +50,7 @@ func (l *Log) Replace(ctx context.Context, base, next record.Offset, write func(
 	defer l.use.rewriteMu.Unlock()
 	err := l.replace(ctx, base, next, write)
 	if isFull(err) || errors.Is(err, storage.ErrFull) {
-		err = &FullError{Err: err}
+		err = &logio.FullError{Err: err}
 	}
 	if err != nil {
 		return fmt.Errorf("replace [%d, %d) of %s: %w", base, next, l.part, err)
@@ -64,7 +65,7 @@ func (l *Log) replace(ctx context.Context, base, next record.Offset, write func(
 	l.mu.Unlock()
 	switch {
 	case len(old) == 0:
-		return ErrMoved
+		return logio.ErrMoved
 	case int64(next-base) > l.dir.recordsMax():
 		return &TooManyError{Records: int64(next - base), Max: l.dir.recordsMax()}
 	}
@@ -171,7 +172,7 @@ func (l *Log) swap(ctx context.Context, p *Plugin, old []*segment, file vfs.File
 	}
 	s := &segment{base: done.Base, next: done.Next, size: done.Size, maxTimestamp: done.MaxTimestamp, index: done.places}
 	if !l.announce(old, s) {
-		return false, ErrMoved
+		return false, logio.ErrMoved
 	}
 	failpoint.Hit("core.swap.asking")
 	err = store.Swap(context.WithoutCancel(ctx), storage.SwapRequest{ // an abandoned call would end the plugin's process
@@ -180,13 +181,13 @@ func (l *Log) swap(ctx context.Context, p *Plugin, old []*segment, file vfs.File
 	failpoint.Hit("core.swap.answered")
 	if err != nil && !storage.IsAnswer(err) {
 		l.dir.kill(p, err)
-		return true, fmt.Errorf("%w: %w", ErrNoStore, err)
+		return true, fmt.Errorf("%w: %w", logio.ErrNoStore, err)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.endSwapLocked(func(*segment) bool { return err == nil })
 	if errors.Is(err, storage.ErrOffsetOutOfRange) || errors.Is(err, storage.ErrHeldMismatch) { // a trim, or another plugin
-		return false, fmt.Errorf("%w: %w", ErrMoved, err)
+		return false, fmt.Errorf("%w: %w", logio.ErrMoved, err)
 	}
 	return err == nil, err
 }

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
@@ -59,7 +60,7 @@ func TestReplaceFillsTheOffsetsOfEachEpochAndMovesReaders(t *testing.T) {
 	youngest := f.log.Segments()[1].Last
 	noError(t, f.log.Replace(t.Context(), 6, 12, func(w io.Writer) error { e.Release(); return only(f.batches[3:6]...)(w) }))
 	noError(t, f.clean())
-	if _, err := r.Next(t.Context(), 18); !errors.Is(err, logdir.ErrMoved) {
+	if _, err := r.Next(t.Context(), 18); !errors.Is(err, logio.ErrMoved) {
 		t.Errorf("a reader inside the old segment got %v", err)
 	}
 	content, err := os.ReadFile(f.segmentPath(0))
@@ -100,8 +101,8 @@ func TestReplaceThatFailsLeavesTheLogAndTheDirectoryUsable(t *testing.T) {
 		write      func(io.Writer) error
 		want       error
 	}{
-		"inside a segment":    {2, 12, only(), logdir.ErrMoved},
-		"the active segment":  {6, 18, only(), logdir.ErrMoved},
+		"inside a segment":    {2, 12, only(), logio.ErrMoved},
+		"the active segment":  {6, 18, only(), logio.ErrMoved},
 		"a damaged batch":     {0, 6, only(damaged), record.ErrCRC},
 		"a part of a batch":   {0, 6, only(damaged[:70]), record.ErrShort},
 		"another epoch":       {0, 6, only(otherEpoch), kafkalog.ErrEpoch},
@@ -115,7 +116,7 @@ func TestReplaceThatFailsLeavesTheLogAndTheDirectoryUsable(t *testing.T) {
 	}
 	for _, op := range []faultfs.Op{faultfs.Create, faultfs.Write, faultfs.Sync, faultfs.Rename} {
 		f.fs.Inject(faultfs.Fault{Match: faultfs.On(op, "scratch.tmp"), Err: syscall.ENOSPC})
-		if _, full := errors.AsType[*logdir.FullError](f.clean()); !full || f.dir.Healthy() != nil || f.killed > 0 {
+		if _, full := errors.AsType[*logio.FullError](f.clean()); !full || f.dir.Healthy() != nil || f.killed > 0 {
 			t.Errorf("full disk at %v: reported %v, directory %v, %d kills", op, full, f.dir.Healthy(), f.killed)
 		}
 		if info, err := os.Stat(filepath.Join(filepath.Dir(f.segmentPath(0)), "scratch.tmp")); err == nil && info.Size() > 0 {
@@ -136,7 +137,7 @@ func TestReplaceGivesWayToOtherChangesOfItsSegments(t *testing.T) {
 		},
 	} {
 		f := newFollower(t)
-		if err := f.log.Replace(t.Context(), 0, 12, func(io.Writer) error { return change(f) }); !errors.Is(err, logdir.ErrMoved) {
+		if err := f.log.Replace(t.Context(), 0, 12, func(io.Writer) error { return change(f) }); !errors.Is(err, logio.ErrMoved) {
 			t.Errorf("%s: %v", name, err)
 		}
 		want(t, read(t, f.log, 6)[:1], "06@1")
@@ -160,7 +161,7 @@ func TestReplaceWithUnknownOutcomeFollowsTheNextPlugin(t *testing.T) {
 				}
 				c.fault.Err = syscall.EIO
 				f.fs.Inject(c.fault)
-				if err := f.clean(); !errors.Is(err, logdir.ErrNoStore) {
+				if err := f.clean(); !errors.Is(err, logio.ErrNoStore) {
 					t.Fatal(err)
 				}
 				f.restartStore()
@@ -232,7 +233,7 @@ func TestReadersFindEveryKeptRecordWhileSegmentsAreReplaced(t *testing.T) {
 				if err == nil {
 					got, err = r.Next(t.Context(), 120)
 				}
-				if !errors.Is(err, logdir.ErrMoved) && !slices.Equal(got, batches[off]) {
+				if !errors.Is(err, logio.ErrMoved) && !slices.Equal(got, batches[off]) {
 					t.Errorf("offset %d: %d bytes, %v", off, len(got), err)
 					return
 				}

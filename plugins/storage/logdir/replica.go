@@ -6,6 +6,7 @@ import (
 	"math"
 	"sort"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -39,7 +40,7 @@ func (e *epochState) load(starts []EpochStart) {
 func (d *Dir) replicator(p *Plugin) (storage.Replicator, error) {
 	store, ok := p.Store.(storage.Replicator)
 	if !ok || !d.Description().Replicated {
-		return nil, ErrNotReplicated
+		return nil, logio.ErrNotReplicated
 	}
 	return store, nil
 }
@@ -53,7 +54,7 @@ func (l *Log) Epochs(context.Context) ([]EpochStart, error) {
 		return nil, err
 	}
 	if l.epochs.checkpoint == nil {
-		return nil, ErrNotReplicated
+		return nil, logio.ErrNotReplicated
 	}
 	if l.start.offset == l.confirmed {
 		return nil, nil
@@ -221,7 +222,7 @@ const endMax = 1 << 61
 func (l *Log) checkNewEnd(end record.Offset) error {
 	switch {
 	case !l.dir.Description().Replicated:
-		return ErrNotReplicated
+		return logio.ErrNotReplicated
 	case end < 0 || end > endMax:
 		return fmt.Errorf("truncate %s to %d: %w", l.part, end, storage.ErrOffsetOutOfRange)
 	}

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
 	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
@@ -111,7 +112,7 @@ func TestAppendRestoresTheEpochAfterAFailedBeginEpoch(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	noError(t, l.BeginEpoch(ended, 2)) // needs no call
-	if err := l.BeginEpoch(ended, 5); !errors.Is(err, logdir.ErrNoStore) || !b.takeKilled() {
+	if err := l.BeginEpoch(ended, 5); !errors.Is(err, logio.ErrNoStore) || !b.takeKilled() {
 		t.Fatalf("BeginEpoch returned %v", err)
 	}
 	b.restartStore()
@@ -140,7 +141,7 @@ func TestWrittenIsCalledBetweenWriteAndSync(t *testing.T) {
 		b.fs.Inject(faultfs.Fault{Match: faultfs.On(op, "*.log"), Err: syscall.ENOSPC})
 		g, called := group(l, "a"), false
 		g.Written = func() { called = l.End() == 0 }
-		if err := l.Append(t.Context(), g); called != wantCall || errors.Is(err, logdir.ErrUnknown) != wantCall {
+		if err := l.Append(t.Context(), g); called != wantCall || errors.Is(err, logio.ErrUnknown) != wantCall {
 			t.Errorf("failed %s: called %v, error %v", op, called, err)
 		}
 	}
@@ -296,8 +297,8 @@ func TestReplicaCallsNeedAReplicator(t *testing.T) {
 	b := newBench(t)
 	noError(t, b.dir.Attach(t.Context(), &logdir.Plugin{Store: struct{ storage.Plugin }{b.freshStore()}, Kill: b.kill}))
 	l, ctx := b.open(true, 300), t.Context()
-	for i, err := range []error{l.BeginEpoch(ctx, 1), l.CutBack(ctx, 0), l.Restart(ctx, 0), l.Mend(ctx, &logdir.CorruptError{}, nil)} {
-		if !errors.Is(err, logdir.ErrNotReplicated) {
+	for i, err := range []error{l.BeginEpoch(ctx, 1), l.CutBack(ctx, 0), l.Restart(ctx, 0), l.Mend(ctx, &logio.CorruptError{}, nil)} {
+		if !errors.Is(err, logio.ErrNotReplicated) {
 			t.Errorf("call %d: %v", i, err)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/internal/retention"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -57,7 +58,7 @@ func (o *OpenOptions) IsKept() bool { return o.KeepAll != nil && o.KeepAll() }
 // ExpireProposed calls propose to get a new log start, and trims l to it. It returns the log start. A proposal that is
 // not above the current log start has no effect. A proposal above limit, the high watermark, is an error.
 func ExpireProposed(ctx context.Context, l interface {
-	Stats() Stats
+	Stats() logio.Stats
 	Trim(ctx context.Context, to record.Offset) (record.Offset, error)
 }, limit record.Offset, propose func() (record.Offset, error)) (record.Offset, error) {
 	proposed, err := propose()
@@ -256,7 +257,7 @@ func (l *Log) shrinkOversized(ctx context.Context, start record.Offset) error {
 		}
 		defer kept.Release()
 		if kept.position+kept.Size != first.Bytes { // the segment is damaged, or was replaced meanwhile
-			return ErrMoved
+			return logio.ErrMoved
 		}
 		return copyBatches(w, kept)
 	})

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 )
@@ -145,7 +146,7 @@ func (l *Log) RollIf(ctx context.Context, isDue func() bool) error {
 		if !isDue() || l.dir.isPlugin(nil) {
 			return nil
 		}
-		if err := l.roll(ctx, wait); err != nil && !errors.Is(err, ErrNoStore) {
+		if err := l.roll(ctx, wait); err != nil && !errors.Is(err, logio.ErrNoStore) {
 			return err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 )
@@ -28,7 +29,7 @@ func TestAppendsContinueWithoutAStoreUntilTheLogRolls(t *testing.T) {
 			if err == nil {
 				continue
 			}
-			if !errors.Is(err, logdir.ErrNoStore) {
+			if !errors.Is(err, logio.ErrNoStore) {
 				t.Fatal(err)
 			}
 			break

@@ -10,6 +10,7 @@ import (
 	"sort"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -193,7 +194,7 @@ func (l *Log) openOnce(ctx, room context.Context, s *segment, r storage.LocateRe
 		if l.parked() && (errors.Is(err, storage.ErrNotOpen) || active && errors.Is(err, storage.ErrOffsetOutOfRange)) {
 			err = errParked
 		} else if !l.has(s) { // the log was opened again, so the plugin has other segments than the caller
-			err = ErrMoved
+			err = logio.ErrMoved
 		}
 		return nil, place{}, err
 	}
@@ -202,7 +203,7 @@ func (l *Log) openOnce(ctx, room context.Context, s *segment, r storage.LocateRe
 	case !ok && active && l.parked(): // the log was parked during the call
 		return nil, place{}, errParked
 	case !ok:
-		return nil, place{}, ErrMoved
+		return nil, place{}, logio.ErrMoved
 	}
 	if !known {
 		at = place{offset: e.Offset, position: e.Position}
@@ -248,7 +249,7 @@ func (l *Log) locate(ctx, room context.Context, s *segment, r storage.LocateRequ
 		}
 	}
 	if errors.Is(err, storage.ErrDamaged) {
-		return storage.Extent{}, &CorruptError{Partition: l.part, Segment: s.base, Offset: r.Offset, Err: err}
+		return storage.Extent{}, &logio.CorruptError{Partition: l.part, Segment: s.base, Offset: r.Offset, Err: err}
 	}
 	if err != nil {
 		return storage.Extent{}, fmt.Errorf("locate %s@%d: %w", l.part, r.Offset, err)
@@ -261,7 +262,7 @@ func (l *Log) locate(ctx, room context.Context, s *segment, r storage.LocateRequ
 	l.mu.Unlock()
 	if sealed && e.Base < s.base && e.Next >= next { // the plugin took over the log without this segment
 		_ = e.File.Close()
-		return storage.Extent{}, &CorruptError{Partition: l.part, Segment: s.base, Offset: r.Offset, Err: storage.ErrDamaged}
+		return storage.Extent{}, &logio.CorruptError{Partition: l.part, Segment: s.base, Offset: r.Offset, Err: storage.ErrDamaged}
 	}
 	most := r.Offset
 	if r.Since != 0 {

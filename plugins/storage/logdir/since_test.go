@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -19,7 +20,7 @@ func addAt(t *testing.T, l *logdir.Log, times ...int64) {
 		b.Append(&record.Record{Timestamp: ms, Value: make([]byte, 700)})
 	}
 	batch := b.Finish(l.End(), l.Epoch())
-	g := logdir.Group{Bytes: batch, Base: batch.BaseOffset(), Next: batch.NextOffset(), MaxTimestamp: batch.MaxTimestamp()}
+	g := logio.WriteGroup{Bytes: batch, Base: batch.BaseOffset(), Next: batch.NextOffset(), MaxTimestamp: batch.MaxTimestamp()}
 	if err := l.Append(t.Context(), g); err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +36,7 @@ func firstSince(t *testing.T, l *logdir.Log, ms int64) (found record.Offset, pas
 	defer r.Idle()
 	for {
 		b, err := r.Next(t.Context(), l.End())
-		if errors.Is(err, logdir.ErrEnd) {
+		if errors.Is(err, logio.ErrEnd) {
 			return l.End(), passed
 		}
 		if err != nil {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -35,7 +36,7 @@ func benchLog(b *testing.B, sync logdir.SyncMode) *logdir.Log {
 // appendBatch appends a batch of 4 KiB.
 func appendBatch(b *testing.B, l *logdir.Log, batch record.Batch) {
 	batch.SetBase(l.End())
-	if err := l.Append(context.Background(), logdir.Group{Bytes: batch, Base: l.End(), Next: batch.NextOffset()}); err != nil {
+	if err := l.Append(context.Background(), logio.WriteGroup{Bytes: batch, Base: l.End(), Next: batch.NextOffset()}); err != nil {
 		b.Fatal(err)
 	}
 }
@@ -66,7 +67,7 @@ func BenchmarkRead(b *testing.B) {
 	}
 	for b.Loop() {
 		_, err := r.Next(b.Context(), l.End())
-		if errors.Is(err, logdir.ErrEnd) {
+		if errors.Is(err, logio.ErrEnd) {
 			r, err = l.NewReader(b.Context(), 0)
 		}
 		if err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
@@ -116,7 +117,7 @@ func (l *Log) syncAndUnlock(next record.Offset) error {
 	}
 	if l.file == nil {
 		l.mu.Unlock()
-		return l.fenceUnknown("sync", ErrClosed)
+		return l.fenceUnknown("sync", logio.ErrClosed)
 	}
 	active := l.activeLocked()
 	end := mark{active.next, active.size}

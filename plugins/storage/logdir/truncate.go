@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -107,7 +108,7 @@ func (l *Log) truncatable(ctx context.Context, next record.Offset, epoch record.
 	defer r.Idle()
 	b, err := r.Next(ctx, l.End())
 	switch {
-	case errors.Is(err, ErrEnd):
+	case errors.Is(err, logio.ErrEnd):
 		return nil
 	case err != nil:
 		return err

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/sys"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
@@ -216,12 +217,12 @@ func (l *Log) lose(ctx context.Context, cause error) {
 }
 
 // MissingFile returns the first closed segment whose file is gone or too short, or nil. Mend restores it.
-func (l *Log) MissingFile() *CorruptError {
+func (l *Log) MissingFile() *logio.CorruptError {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, s := range l.segments {
 		if s.missing {
-			return &CorruptError{Partition: l.part, Segment: s.base, Offset: max(s.base, l.start.offset), Err: errors.New("its file was deleted or shortened")}
+			return &logio.CorruptError{Partition: l.part, Segment: s.base, Offset: max(s.base, l.start.offset), Err: errors.New("its file was deleted or shortened")}
 		}
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/plugins/storage/memory"
@@ -42,7 +43,7 @@ func put(t *testing.T, l *logdir.Log, value string) {
 	t.Helper()
 	base := l.End()
 	b := storagetest.Batch(base, 1, 1, value)
-	if err := l.Append(t.Context(), logdir.Group{Bytes: b, Base: base, Next: base + 1, MaxTimestamp: 1}); err != nil {
+	if err := l.Append(t.Context(), logio.WriteGroup{Bytes: b, Base: base, Next: base + 1, MaxTimestamp: 1}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -56,7 +57,7 @@ func read(t *testing.T, l *logdir.Log) int {
 	}
 	for n := 0; ; n++ {
 		_, err := r.Next(t.Context(), l.End())
-		if errors.Is(err, logdir.ErrEnd) {
+		if errors.Is(err, logio.ErrEnd) {
 			return n
 		}
 		if err != nil {
@@ -108,11 +109,11 @@ func TestASegmentTakesNoMoreRecordsThanItsFloorCovers(t *testing.T) {
 	// A batch that says it holds very many records, as one that is compressed may.
 	b := storagetest.Batch(0, 1, 1, "one")
 	var many *logdir.TooManyError
-	err := l.Append(t.Context(), logdir.Group{Bytes: b, Base: 0, Next: record.Offset(most + 1), MaxTimestamp: 1})
+	err := l.Append(t.Context(), logio.WriteGroup{Bytes: b, Base: 0, Next: record.Offset(most + 1), MaxTimestamp: 1})
 	if !errors.As(err, &many) || many.Max != most {
 		t.Errorf("a group beyond the bound: %v", err)
 	}
-	if err := l.Append(t.Context(), logdir.Group{Bytes: b, Base: 0, Next: record.Offset(most), MaxTimestamp: 1}); err != nil {
+	if err := l.Append(t.Context(), logio.WriteGroup{Bytes: b, Base: 0, Next: record.Offset(most), MaxTimestamp: 1}); err != nil {
 		t.Fatal(err)
 	}
 	put(t, l, "next")
@@ -127,8 +128,8 @@ func TestFullStoreRejectsLargeAppendAndAcceptsSmallOne(t *testing.T) {
 	put(t, l, string(make([]byte, 30_000)))
 	base := l.End()
 	b := storagetest.Batch(base, 1, 1, string(make([]byte, 30_000)))
-	var full *logdir.FullError
-	if err := l.Append(t.Context(), logdir.Group{Bytes: b, Base: base, Next: base + 1}); !errors.As(err, &full) || !errors.Is(err, storage.ErrFull) {
+	var full *logio.FullError
+	if err := l.Append(t.Context(), logio.WriteGroup{Bytes: b, Base: base, Next: base + 1}); !errors.As(err, &full) || !errors.Is(err, storage.ErrFull) {
 		t.Errorf("a segment beyond the cap: %v", err)
 	}
 	put(t, l, "a small one")
@@ -175,7 +176,7 @@ func TestUrgentWriteGroupFitsIntoFullMemory(t *testing.T) {
 	l := openLog(t, core(t, start(t, t.TempDir(), 64<<10)), logdir.Settings{SegmentBytes: 40_000})
 	put(t, l, string(make([]byte, 40_000)))
 	base := l.End()
-	if err := l.Append(t.Context(), logdir.Group{Bytes: storagetest.Batch(base, 1, 1, "marker"), Base: base, Next: base + 1, Urgent: true}); err != nil {
+	if err := l.Append(t.Context(), logio.WriteGroup{Bytes: storagetest.Batch(base, 1, 1, "marker"), Base: base, Next: base + 1, Urgent: true}); err != nil {
 		t.Error(err)
 	}
 }

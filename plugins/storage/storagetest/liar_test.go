@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -172,7 +173,7 @@ func (s *served) end(t *testing.T) {
 func put(l *logdir.Log, ctx context.Context, value string) error {
 	base := l.End()
 	b := storagetest.Batch(base, l.Epoch(), 1, value)
-	return l.Append(ctx, logdir.Group{Bytes: b, Base: base, Next: base + 1, MaxTimestamp: 1})
+	return l.Append(ctx, logio.WriteGroup{Bytes: b, Base: base, Next: base + 1, MaxTimestamp: 1})
 }
 
 func openAt(t *testing.T, d *logdir.Dir, p storage.Partition) (*logdir.Log, error) {
@@ -189,7 +190,7 @@ func values(t *testing.T, l *logdir.Log) (all []string, err error) {
 	}
 	for {
 		b, err := r.Next(t.Context(), l.End())
-		if errors.Is(err, logdir.ErrEnd) {
+		if errors.Is(err, logio.ErrEnd) {
 			return all, nil
 		}
 		if err != nil {
@@ -271,7 +272,7 @@ func TestInvalidRollResponseFailsAppend(t *testing.T) {
 			// The second record needs a roll. The plugin is killed for what it does, and there is no other yet.
 			ctx, cancel := context.WithTimeout(t.Context(), 9*time.Second)
 			defer cancel()
-			if err := put(l, ctx, "two"); !errors.Is(err, logdir.ErrNoStore) {
+			if err := put(l, ctx, "two"); !errors.Is(err, logio.ErrNoStore) {
 				t.Errorf("append that needs a roll: %v", err)
 			}
 			if err := put(other, t.Context(), "0"); err != nil {
@@ -294,7 +295,7 @@ func TestInvalidRollResponseFailsAppend(t *testing.T) {
 func TestInvalidLocationsAreDetected(t *testing.T) {
 	for lie, named := range map[string]func(error) bool{
 		"an extent beyond the file": func(err error) bool {
-			var damage *logdir.CorruptError
+			var damage *logio.CorruptError
 			return errors.As(err, &damage) || errors.Is(err, storage.ErrBadAnswer)
 		},
 		"an extent of another segment": func(err error) bool {

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/reopen"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -141,7 +142,7 @@ func (d *Dir) replace(up *instance, reason error) {
 	up.client.Hangup()
 }
 
-// waitForPlugin waits for a plugin and returns logdir.ErrNoStore when ctx ends.
+// waitForPlugin waits for a plugin and returns logio.ErrNoStore when ctx ends.
 func (d *Dir) waitForPlugin(ctx context.Context) (*instance, error) {
 	for {
 		d.mu.Lock()
@@ -153,7 +154,7 @@ func (d *Dir) waitForPlugin(ctx context.Context) (*instance, error) {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil, fmt.Errorf("%w: %w", logdir.ErrNoStore, context.Cause(ctx))
+			return nil, fmt.Errorf("%w: %w", logio.ErrNoStore, context.Cause(ctx))
 		}
 	}
 }
@@ -234,7 +235,7 @@ func (d *Dir) remove(l *Log) {
 func (d *Dir) Delete(ctx context.Context, part storage.Partition) error {
 	d.mu.Lock()
 	for _, l := range d.logs[part] {
-		l.refuseAppends(logdir.ErrClosed)
+		l.refuseAppends(logio.ErrClosed)
 	}
 	delete(d.logs, part)
 	d.mu.Unlock()
@@ -268,7 +269,7 @@ func (d *Dir) Adoptable(ctx context.Context, topic string) (storage.Adoption, er
 func (d *Dir) Close() error {
 	d.mu.Lock()
 	for l := range d.logs.All() {
-		l.refuseAppends(logdir.ErrClosed)
+		l.refuseAppends(logio.ErrClosed)
 	}
 	clear(d.logs)
 	d.mu.Unlock()

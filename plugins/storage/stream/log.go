@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -128,7 +129,7 @@ func (l *Log) growLocked(r run) {
 // becomes part of the log.
 func (l *Log) reopen(ctx context.Context, up *instance) error {
 	l.mu.Lock()
-	if errors.Is(l.refusal, logdir.ErrClosed) {
+	if errors.Is(l.refusal, logio.ErrClosed) {
 		l.mu.Unlock()
 		return nil
 	}
@@ -150,7 +151,7 @@ func (l *Log) reopen(ctx context.Context, up *instance) error {
 			"bytes", o.Cut.Bytes, "reason", o.Cut.Reason)
 	}
 	l.mu.Lock()
-	if errors.Is(l.refusal, logdir.ErrClosed) {
+	if errors.Is(l.refusal, logio.ErrClosed) {
 		l.mu.Unlock()
 		return nil
 	}
@@ -186,7 +187,7 @@ func (l *Log) pluginEnded(ctx context.Context, err error) bool {
 func (l *Log) refuseAppends(cause error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !errors.Is(l.refusal, logdir.ErrClosed) {
+	if !errors.Is(l.refusal, logio.ErrClosed) {
 		l.refusal = cause
 	}
 }
@@ -194,11 +195,11 @@ func (l *Log) refuseAppends(cause error) {
 // Append sends g to the store and returns when the store has confirmed it. Description.Durability says how durable g
 // then is. Only one goroutine may append to a log.
 //
-// After these errors g is certainly not in the log: *logdir.FullError, logdir.ErrNoStore, logdir.ErrClosed, and errors
-// that the store returned when the log was opened. After logdir.ErrUnknown, g may or may not be in the log. Either no
+// After these errors g is certainly not in the log: *logio.FullError, logio.ErrNoStore, logio.ErrClosed, and errors
+// that the store returned when the log was opened. After logio.ErrUnknown, g may or may not be in the log. Either no
 // store could confirm the outcome until ctx ended, or the store's answer was invalid. An invalid answer takes the log
 // offline.
-func (l *Log) Append(ctx context.Context, g logdir.Group) error {
+func (l *Log) Append(ctx context.Context, g logio.WriteGroup) error {
 	g.Bytes, g.More = g.Joined(), nil
 	sum, err := storeframe.Sum(g.Bytes)
 	if err != nil {
@@ -206,7 +207,7 @@ func (l *Log) Append(ctx context.Context, g logdir.Group) error {
 	}
 	weight := min(int64(len(g.Bytes)), flightBytes)
 	if err := l.dir.flight.Acquire(ctx, weight); err != nil {
-		return fmt.Errorf("%w: %w", logdir.ErrNoStore, err)
+		return fmt.Errorf("%w: %w", logio.ErrNoStore, err)
 	}
 	defer l.dir.flight.Release(weight)
 	err = l.send(ctx, g, sum)
@@ -217,7 +218,7 @@ func (l *Log) Append(ctx context.Context, g logdir.Group) error {
 }
 
 // finishAppend applies the result of an append and reports whether the log exceeds its maximum size.
-func (l *Log) finishAppend(g logdir.Group, err error) (full bool) {
+func (l *Log) finishAppend(g logio.WriteGroup, err error) (full bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.sending = false
@@ -253,12 +254,12 @@ func (l *Log) bytesLocked() (n int64) {
 // no goroutine and no allocation. If the store acknowledges another write group, only this partition goes offline.
 // After a timeout, a broken channel or a failure of the store, the outcome is unknown. Only then the store's process is
 // killed.
-func (l *Log) send(ctx context.Context, g logdir.Group, sum uint32) error {
+func (l *Log) send(ctx context.Context, g logio.WriteGroup, sum uint32) error {
 	var open error // the last error that left the outcome unknown, or nil
 	for {
 		up, lease, err := l.ready(ctx, g)
 		if err != nil && open != nil {
-			return fmt.Errorf("%w: %w; then %w", logdir.ErrUnknown, open, err)
+			return fmt.Errorf("%w: %w; then %w", logio.ErrUnknown, open, err)
 		}
 		if err != nil {
 			return err
@@ -271,15 +272,15 @@ func (l *Log) send(ctx context.Context, g logdir.Group, sum uint32) error {
 		case err == nil:
 			return nil
 		case errors.Is(err, storage.ErrFull):
-			return &logdir.FullError{Err: err}
+			return &logio.FullError{Err: err}
 		case errors.Is(err, ErrBadAnswer): // the answer does not concern this write group
 			l.refuseAppends(err)
-			return fmt.Errorf("%w: %w", logdir.ErrUnknown, err)
+			return fmt.Errorf("%w: %w", logio.ErrUnknown, err)
 		case errors.Is(err, storage.ErrLeaseStale), errors.Is(err, storage.ErrHeldMismatch):
 			// The store has another log than the one that was opened, so its content cannot be trusted.
 			l.refuseAppends(err)
 			if open != nil {
-				return fmt.Errorf("%w: %w; then %w", logdir.ErrUnknown, open, err)
+				return fmt.Errorf("%w: %w; then %w", logio.ErrUnknown, open, err)
 			}
 			return err
 		case errors.Is(err, errNoChannel): // the store was just replaced, and nothing was sent
@@ -294,7 +295,7 @@ func (l *Log) send(ctx context.Context, g logdir.Group, sum uint32) error {
 
 // ready waits for a plugin at which the log is open, and checks that g continues the log. Until the append has
 // finished, only g can be stored above the log's end.
-func (l *Log) ready(ctx context.Context, g logdir.Group) (*instance, storage.LeaseEpoch, error) {
+func (l *Log) ready(ctx context.Context, g logio.WriteGroup) (*instance, storage.LeaseEpoch, error) {
 	up, err := l.dir.waitForPlugin(ctx)
 	if err != nil {
 		return nil, 0, err
@@ -311,13 +312,13 @@ func (l *Log) ready(ctx context.Context, g logdir.Group) (*instance, storage.Lea
 		return nil, 0, fmt.Errorf("group is of leader epoch %d, the log of %d", e, l.opt.Epoch)
 	}
 	if l.at != up {
-		return nil, 0, fmt.Errorf("%w: %s is not open there", logdir.ErrNoStore, l.part)
+		return nil, 0, fmt.Errorf("%w: %s is not open there", logio.ErrNoStore, l.part)
 	}
 	l.sending = true
 	return up, l.lease, nil
 }
 
-func (l *Log) confirmLocked(g logdir.Group) {
+func (l *Log) confirmLocked(g logio.WriteGroup) {
 	if l.stored < g.Next { // otherwise the store already had the write group when the log was opened again
 		l.growLocked(run{base: g.Base, next: g.Next, size: int64(len(g.Bytes)), maxTimestamp: g.MaxTimestamp, since: time.Now()})
 	}
@@ -346,10 +347,10 @@ func (l *Log) LogStart() record.Offset {
 
 // Stats returns the current offsets and size of the log. Segments is the number of runs, which retention treats as
 // segments.
-func (l *Log) Stats() logdir.Stats {
+func (l *Log) Stats() logio.Stats {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return logdir.Stats{LogStart: l.start, Confirmed: l.end, Segments: max(1, len(l.runs)), Bytes: l.bytesLocked(), Down: l.refusal}
+	return logio.Stats{LogStart: l.start, Confirmed: l.end, Segments: max(1, len(l.runs)), Bytes: l.bytesLocked(), Down: l.refusal}
 }
 
 // FirstSince returns an offset at or shortly before the first record whose timestamp is at least ms.
@@ -383,7 +384,7 @@ func (l *Log) call(ctx context.Context, f func(up *instance) error) error {
 	select {
 	case l.callMu <- struct{}{}:
 	case <-ctx.Done():
-		return fmt.Errorf("%w: another call for %s is still under way: %w", logdir.ErrNoStore, l.part, context.Cause(ctx))
+		return fmt.Errorf("%w: another call for %s is still under way: %w", logio.ErrNoStore, l.part, context.Cause(ctx))
 	}
 	defer func() { <-l.callMu }()
 	up, err := l.dir.waitForPlugin(ctx)
@@ -456,12 +457,12 @@ func (l *Log) Trim(ctx context.Context, to record.Offset) (record.Offset, error)
 // Close returns the lease to the store. Further calls have no effect.
 func (l *Log) Close(ctx context.Context) error {
 	l.mu.Lock()
-	closed, lease, end := errors.Is(l.refusal, logdir.ErrClosed), l.lease, l.end
+	closed, lease, end := errors.Is(l.refusal, logio.ErrClosed), l.lease, l.end
 	l.mu.Unlock()
 	if closed {
 		return nil
 	}
-	l.refuseAppends(logdir.ErrClosed)
+	l.refuseAppends(logio.ErrClosed)
 	l.dir.remove(l)
 	return l.call(ctx, func(up *instance) error {
 		return up.client.Close(ctx, storage.CloseRequest{Partition: l.part, Instance: l.dir.instance, Lease: lease, Next: end})

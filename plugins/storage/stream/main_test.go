@@ -13,6 +13,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -231,12 +232,12 @@ func (m *machine) open(id int) *Log {
 }
 
 // group makes one batch of a value.
-func group(l *Log, value string) logdir.Group {
+func group(l *Log, value string) logio.WriteGroup {
 	var b record.Builder
 	b.Reset(nil)
 	b.Append(&record.Record{Timestamp: 5, Value: []byte(value)})
 	base := l.End()
-	return logdir.Group{Bytes: b.Finish(base, l.Epoch()), Base: base, Next: base + 1, MaxTimestamp: 5}
+	return logio.WriteGroup{Bytes: b.Finish(base, l.Epoch()), Base: base, Next: base + 1, MaxTimestamp: 5}
 }
 
 // put appends a value that has to be taken.
@@ -261,7 +262,7 @@ func contents(t *testing.T, l *Log) (values []string, err error) {
 	defer r.Idle()
 	for {
 		b, err := r.Next(ctx, l.End())
-		if errors.Is(err, logdir.ErrEnd) {
+		if errors.Is(err, logio.ErrEnd) {
 			return values, nil
 		}
 		if err != nil {

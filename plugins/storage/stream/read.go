@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -51,7 +52,7 @@ func (l *Log) Fetch(ctx context.Context, off record.Offset, limit int64, into []
 		l.mu.Lock()
 		start, end, down := l.start, l.end, l.refusal
 		l.mu.Unlock()
-		if errors.Is(down, logdir.ErrClosed) {
+		if errors.Is(down, logio.ErrClosed) {
 			return nil, down
 		}
 		if off < start || off >= end {
@@ -77,11 +78,11 @@ func (l *Log) Fetch(ctx context.Context, off record.Offset, limit int64, into []
 // as the writer.
 type Reader struct {
 	log  Source
-	next record.Offset        // the first offset not yet delivered
-	buf  *[]byte              // nil while idle
-	rest []byte               // unread bytes in *buf; starts with a batch
-	bad  *logdir.CorruptError // damage that Next has reported; nil after Skip
-	over record.Offset        // where Skip continues
+	next record.Offset       // the first offset not yet delivered
+	buf  *[]byte             // nil while idle
+	rest []byte              // unread bytes in *buf; starts with a batch
+	bad  *logio.CorruptError // damage that Next has reported; nil after Skip
+	over record.Offset       // where Skip continues
 }
 
 // NewReader returns a reader that starts with the batch that contains from. It returns storage.ErrOffsetOutOfRange
@@ -89,7 +90,7 @@ type Reader struct {
 func (l *Log) NewReader(_ context.Context, from record.Offset) (*Reader, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if errors.Is(l.refusal, logdir.ErrClosed) {
+	if errors.Is(l.refusal, logio.ErrClosed) {
 		return nil, l.refusal
 	}
 	if from < l.start || from > l.end {
@@ -104,9 +105,9 @@ func Read(s Source, from record.Offset) *Reader { return &Reader{log: s, next: f
 // Offset is the first offset that Next has not delivered.
 func (r *Reader) Offset() record.Offset { return r.next }
 
-// Next checks and returns the next batch below the offset end, or logdir.ErrEnd if the reader has reached that offset.
+// Next checks and returns the next batch below the offset end, or logio.ErrEnd if the reader has reached that offset.
 // The first batch may begin before the requested offset. The batch is valid until the next call. For damaged data, Next
-// returns a *logdir.CorruptError, and repeats it until Skip is called.
+// returns a *logio.CorruptError, and repeats it until Skip is called.
 func (r *Reader) Next(ctx context.Context, end record.Offset) (record.Batch, error) {
 	for asked := false; ; {
 		if r.bad != nil {
@@ -114,7 +115,7 @@ func (r *Reader) Next(ctx context.Context, end record.Offset) (record.Batch, err
 		}
 		if r.next >= end {
 			r.Idle()
-			return nil, logdir.ErrEnd
+			return nil, logio.ErrEnd
 		}
 		if len(r.rest) == 0 {
 			if asked { // a second request would return the same earlier batches
@@ -193,7 +194,7 @@ func (r *Reader) damaged(b record.Batch, err error) error {
 	case b.NextOffset() > r.next:
 		r.over = min(b.NextOffset(), end)
 	}
-	r.bad = &logdir.CorruptError{Partition: r.log.Partition(), Segment: r.next, Offset: r.next, Err: err}
+	r.bad = &logio.CorruptError{Partition: r.log.Partition(), Segment: r.next, Offset: r.next, Err: err}
 	return r.bad
 }
 
@@ -236,11 +237,11 @@ type Bounds struct {
 
 // ReadExtent returns a sequence of batches of a source. It starts with the batch that contains the offset. All batches
 // start below the end. There is at least one batch, and otherwise as many as fit into the limit and into 1 MiB.
-// ReadExtent returns logdir.ErrEnd if there is no batch. It checks only the batches' headers.
+// ReadExtent returns logio.ErrEnd if there is no batch. It checks only the batches' headers.
 func ReadExtent(ctx context.Context, s Source, in Bounds) (*Extent, error) {
 	off, end := in.Offset, in.End
 	if off >= end {
-		return nil, logdir.ErrEnd
+		return nil, logio.ErrEnd
 	}
 	batches, err := s.Fetch(ctx, off, max(1, min(in.Limit, extentBytesMax)), nil)
 	if err != nil {
@@ -254,7 +255,7 @@ func ReadExtent(ctx context.Context, s Source, in Bounds) (*Extent, error) {
 			break // the batches before the damage are valid; the next request reports the error
 		}
 		if err != nil {
-			return nil, &logdir.CorruptError{Partition: s.Partition(), Segment: off, Position: int64(at), Offset: off, Err: err}
+			return nil, &logio.CorruptError{Partition: s.Partition(), Segment: off, Position: int64(at), Offset: off, Err: err}
 		}
 		if b.BaseOffset() >= end {
 			break

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/reopen"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -69,10 +70,10 @@ func (d *Dir) killUnanswered(part storage.Partition, up *instance) error {
 	case known == nil:
 		return nil
 	case !d.kills.MayKill(part):
-		return fmt.Errorf("%w: it was replaced for this reason before, and keeps running for now: %w", logdir.ErrNoStore, known)
+		return fmt.Errorf("%w: it was replaced for this reason before, and keeps running for now: %w", logio.ErrNoStore, known)
 	}
 	d.replace(up, known)
-	return fmt.Errorf("%w: it is being replaced: %w", logdir.ErrNoStore, known)
+	return fmt.Errorf("%w: it is being replaced: %w", logio.ErrNoStore, known)
 }
 
 // beginAttempt reserves the log for an attempt at up. It returns false if no attempt should be made now. During Attach,
@@ -81,7 +82,7 @@ func (l *Log) beginAttempt(up *instance, attaching bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	a := &l.retry
-	if a.running || errors.Is(l.refusal, logdir.ErrClosed) {
+	if a.running || errors.Is(l.refusal, logio.ErrClosed) {
 		return false
 	}
 	if attaching && a.unanswered {

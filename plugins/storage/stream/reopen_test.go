@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 )
@@ -119,7 +120,7 @@ func TestStoreThatNeverOpensPartitionIsKilledOnce(t *testing.T) {
 		return err
 	}
 	_, killed := m.refuse(never)
-	if err := open(); !errors.Is(err, logdir.ErrNoStore) || len(killed) != 1 {
+	if err := open(); !errors.Is(err, logio.ErrNoStore) || len(killed) != 1 {
 		t.Fatalf("%v, ended %d times", err, len(killed))
 	}
 	r, killed := m.refuse(never)

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -81,12 +82,12 @@ func TestUnknownOutcomeIsReportedAndResolvedLater(t *testing.T) {
 				k.before = fail
 			}
 			k.mu.Unlock()
-			if err := l.Append(ctx, group(l, "two")); !errors.Is(err, logdir.ErrUnknown) {
+			if err := l.Append(ctx, group(l, "two")); !errors.Is(err, logio.ErrUnknown) {
 				t.Fatalf("append: %v", err)
 			}
 			short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
-			if err := l.Append(short, group(l, "never")); !errors.Is(err, logdir.ErrNoStore) {
+			if err := l.Append(short, group(l, "never")); !errors.Is(err, logio.ErrNoStore) {
 				t.Errorf("append without a store: %v", err)
 			}
 			k.mu.Lock()
@@ -129,7 +130,7 @@ func TestAFullStoreIsADefiniteFailure(t *testing.T) {
 	k.mu.Lock()
 	k.before = func(storage.AppendRequest) error { return fmt.Errorf("no room: %w", storage.ErrFull) }
 	k.mu.Unlock()
-	var full *logdir.FullError
+	var full *logio.FullError
 	if err := l.Append(t.Context(), group(l, "one")); !errors.As(err, &full) {
 		t.Errorf("append to a full store: %v", err)
 	}
@@ -266,7 +267,7 @@ func TestDamagedBatchIsReportedAndSkipped(t *testing.T) {
 	damaged := 0
 	for {
 		b, err := r.Next(t.Context(), 3)
-		var damage *logdir.CorruptError
+		var damage *logio.CorruptError
 		if errors.As(err, &damage) {
 			if damage.Offset != 1 {
 				t.Fatalf("damage at %d: %v", damage.Offset, err)
@@ -275,7 +276,7 @@ func TestDamagedBatchIsReportedAndSkipped(t *testing.T) {
 			r.Skip(t.Context())
 			continue
 		}
-		if errors.Is(err, logdir.ErrEnd) {
+		if errors.Is(err, logio.ErrEnd) {
 			break
 		}
 		if err != nil {
@@ -309,7 +310,7 @@ func TestExtentsHoldRequestedRange(t *testing.T) {
 		}
 		e.Release()
 	}
-	if _, err := l.Extent(t.Context(), 10, 10, 1); !errors.Is(err, logdir.ErrEnd) {
+	if _, err := l.Extent(t.Context(), 10, 10, 1); !errors.Is(err, logio.ErrEnd) {
 		t.Errorf("at the end: %v", err)
 	}
 	if _, err := l.Extent(t.Context(), 4, 11, 1<<20); err != nil {
@@ -443,7 +444,7 @@ func TestInvalidStoreResponseStopsOnlyItsLog(t *testing.T) {
 	client.mu.Unlock()
 	honest.mu.Unlock()
 	defer swapped.close()
-	if err := l.Append(t.Context(), group(l, "one")); !errors.Is(err, logdir.ErrUnknown) || !errors.Is(err, ErrBadAnswer) {
+	if err := l.Append(t.Context(), group(l, "one")); !errors.Is(err, logio.ErrUnknown) || !errors.Is(err, ErrBadAnswer) {
 		t.Errorf("append: %v", err)
 	}
 	if err := l.Append(t.Context(), group(l, "two")); !errors.Is(err, ErrBadAnswer) {
@@ -486,7 +487,7 @@ func TestInvalidReadResponsesAreRejected(t *testing.T) {
 }
 
 func isDamage(err error) bool {
-	var damage *logdir.CorruptError
+	var damage *logio.CorruptError
 	return errors.As(err, &damage)
 }
 
@@ -538,7 +539,7 @@ func TestInFlightBytesAreBounded(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if err := l.Append(ctx, group(l, "one")); !errors.Is(err, logdir.ErrNoStore) {
+	if err := l.Append(ctx, group(l, "one")); !errors.Is(err, logio.ErrNoStore) {
 		t.Errorf("append beyond the bound: %v", err)
 	}
 	m.dir.flight.Release(flightBytes)

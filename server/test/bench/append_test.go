@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
@@ -129,7 +130,7 @@ func (c *core) open(t testing.TB, round int, segment int64) *logdir.Log {
 // write appends one batch and returns the offset behind it.
 func write(t testing.TB, l *logdir.Log, batch record.Batch, base record.Offset) record.Offset {
 	batch.SetBase(base)
-	g := logdir.Group{Bytes: batch, Base: base, Next: batch.NextOffset(), MaxTimestamp: batch.MaxTimestamp()}
+	g := logio.WriteGroup{Bytes: batch, Base: base, Next: batch.NextOffset(), MaxTimestamp: batch.MaxTimestamp()}
 	if err := l.Append(t.Context(), g); err != nil {
 		t.Fatal(err)
 	}

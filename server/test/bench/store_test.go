@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -402,7 +403,7 @@ func makeSealed(b *testing.B, data string) {
 		batch := batchOf(16 << 10)
 		for range sealedSegments + 1 { // each of them is larger than a segment is to be
 			batch.SetBase(l.End())
-			g := logdir.Group{Bytes: batch, Base: l.End(), Next: batch.NextOffset(), MaxTimestamp: batch.MaxTimestamp()}
+			g := logio.WriteGroup{Bytes: batch, Base: l.End(), Next: batch.NextOffset(), MaxTimestamp: batch.MaxTimestamp()}
 			if err := l.Append(b.Context(), g); err != nil {
 				b.Error(err)
 				return

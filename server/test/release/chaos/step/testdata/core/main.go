@@ -27,6 +27,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -131,11 +132,11 @@ func (w *writer) tell(ctx context.Context) error {
 	}
 	for {
 		b, err := r.Next(ctx, end)
-		if errors.Is(err, logdir.ErrEnd) {
+		if errors.Is(err, logio.ErrEnd) {
 			fmt.Println("READY")
 			return nil
 		}
-		if errors.Is(err, logdir.ErrMoved) { // the next plugin has completed a swap
+		if errors.Is(err, logio.ErrMoved) { // the next plugin has completed a swap
 			if r, err = w.log.NewReader(ctx, r.Offset()); err == nil {
 				continue
 			}
@@ -161,7 +162,7 @@ func (w *writer) turn(ctx context.Context) error {
 		b.Append(&record.Record{Value: []byte(body), Timestamp: time.Now().UnixMilli()})
 		base := w.log.End()
 		batch := b.Finish(base, w.log.Epoch())
-		err := w.log.Append(ctx, logdir.Group{Bytes: batch, Base: base, Next: base + 1, MaxTimestamp: b.MaxTimestamp()})
+		err := w.log.Append(ctx, logio.WriteGroup{Bytes: batch, Base: base, Next: base + 1, MaxTimestamp: b.MaxTimestamp()})
 		if err != nil {
 			return w.again(ctx, err)
 		}
