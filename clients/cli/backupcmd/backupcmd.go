@@ -5,7 +5,6 @@ package backupcmd
 import (
 	"context"
 	"fmt"
-	"io"
 	"regexp"
 	"strings"
 	"time"
@@ -17,43 +16,11 @@ import (
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 
-// Shell adapts a program to these commands. It exists because it is released; new packages use shell.Shell directly.
-type Shell struct {
-	Out  io.Writer
-	JSON *bool
-	Args func(least, most int) cobra.PositionalArgs
-	// Connected wraps a command that needs a connection. Its client connects again by itself, as does that of Dial.
-	Connected func(do func(context.Context, *trunkline.Client, []string) error) func(*cobra.Command, []string) error
-	Dial      func(context.Context) (*trunkline.Client, error)
-	PrintJSON func(any) error
-	Usage     func(format string, args ...any) error // returns an error of the command line
-	Note      func(format string, args ...any)       // prints to standard error
-	Warn      func(error)                            // prints an error after which the command continues
-	Terminal  func() io.Writer                       // returns standard error if it is a terminal, or nil
-	Begin     func()                                 // marks the end of the errors of the command line, as Connected does; may be nil
-}
-
-// Adapt returns a Shell that delegates to the shell of the trunkline program.
-func Adapt(sh *shell.Shell) *Shell {
-	return &Shell{
-		Out:       sh.Out,
-		JSON:      &sh.JSON,
-		Args:      shell.ArgCount,
-		PrintJSON: sh.PrintJSON,
-		Usage:     shell.Usage,
-		Note:      sh.Note,
-		Warn:      sh.Warn,
-		Terminal:  sh.ProgressStream,
-		Connected: func(do func(context.Context, *trunkline.Client, []string) error) func(*cobra.Command, []string) error {
-			return sh.Dialled(do)
-		},
-		Dial:  func(ctx context.Context) (*trunkline.Client, error) { return shell.Dial(ctx, sh.Target) },
-		Begin: sh.Begin,
-	}
-}
+type commands struct{ *shell.Shell }
 
 // Commands returns backup and restore.
-func (s *Shell) Commands() []*cobra.Command {
+func Commands(sh *shell.Shell) []*cobra.Command {
+	s := &commands{sh}
 	return []*cobra.Command{s.backupCommand(), s.restoreCommand()}
 }
 
@@ -76,15 +43,15 @@ type summary struct {
 // of Windows nor a name with a time of day.
 var notDirectory = regexp.MustCompile(`^-?$|^[^/\\]{2,}:(\D|$)|^[^/\\]+@[^/\\]+:`)
 
-func (s *Shell) backupCommand() *cobra.Command {
+func (s *commands) backupCommand() *cobra.Command {
 	b := &backingUp{}
 	var list bool
-	backUp := s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
-		b.start(s, args[0])
+	backUp := s.Dialled(func(ctx context.Context, c *trunkline.Client, args []string) error {
+		b.start(s.Shell, args[0])
 		return s.report(&b.task, b.run(ctx, c), "Backed up %s, %s and %s to %s as run %d")
 	})
 	cmd := &cobra.Command{
-		Use: "backup DIR", Short: "Back up a running server or cluster", Args: s.Args(1, 1), ValidArgsFunction: completeDir,
+		Use: "backup DIR", Short: "Back up a running server or cluster", Args: shell.ArgCount(1, 1), ValidArgsFunction: completeDir,
 		Long: `Copy topics, records, groups, streams and users to a directory. The backup contains everything that was acknowledged
 when the command started. If the server has users, run the command as an administrator, or as a user with the rule
 that this command adds: trunkline acl add USER backup cluster
@@ -95,21 +62,19 @@ be restored, so the directory grows until you delete them with --keep.`,
 			"  trunkline backup /mnt/backup/trunkline --keep 7 --verify\n  trunkline backup /mnt/backup/trunkline --list",
 		PreRunE: func(cmd *cobra.Command, args []string) error {
 			if notDirectory.MatchString(args[0]) {
-				return s.Usage("%q is not a directory of this machine; back up to one, and copy it from there. If it is one, begin its name with ./", args[0])
+				return shell.Usage("%q is not a directory of this machine; back up to one, and copy it from there. If it is one, begin its name with ./", args[0])
 			}
 			if list && cmd.Flags().Changed("keep") {
-				return s.Usage("--list deletes nothing; leave out --keep")
+				return shell.Usage("--list deletes nothing; leave out --keep")
 			}
 			if b.keep < 1 && cmd.Flags().Changed("keep") {
-				return s.Usage("--keep must be 1 or more")
+				return shell.Usage("--keep must be 1 or more")
 			}
 			return s.checkWait(b.wait)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if list {
-				if s.Begin != nil {
-					s.Begin()
-				}
+				s.Begin()
 				return s.listRuns(args[0], b.verify)
 			}
 			return backUp(cmd, args)
@@ -125,10 +90,10 @@ be restored, so the directory grows until you delete them with --keep.`,
 	return cmd
 }
 
-func (s *Shell) restoreCommand() *cobra.Command {
+func (s *commands) restoreCommand() *cobra.Command {
 	r := &restoring{}
 	cmd := &cobra.Command{
-		Use: "restore DIR", Short: "Restore a backup into a running server or cluster", Args: s.Args(1, 1), ValidArgsFunction: completeDir,
+		Use: "restore DIR", Short: "Restore a backup into a running server or cluster", Args: shell.ArgCount(1, 1), ValidArgsFunction: completeDir,
 		Long: `Create the topics, groups, streams and users in a backup. Records keep their offsets and timestamps. You can restore
 into a different server or cluster, with any number of brokers. If the server has users, you must run the command as
 an administrator.
@@ -142,18 +107,18 @@ groups and the records that were never uploaded. A restore never takes a topic o
 		PreRunE: func(cmd *cobra.Command, _ []string) error {
 			for _, pair := range r.settings {
 				if key, _, ok := strings.Cut(pair, "="); !ok {
-					return s.Usage("--set %q is not KEY=VALUE", pair)
+					return shell.Usage("--set %q is not KEY=VALUE", pair)
 				} else if key == "partitions" || key == "partitioner" || key == "storage" {
-					return s.Usage("a restore cannot change the setting %s; leave it out", key)
+					return shell.Usage("a restore cannot change the setting %s; leave it out", key)
 				}
 			}
 			if r.number < 1 && cmd.Flags().Changed("run") {
-				return s.Usage("--run must be 1 or more")
+				return shell.Usage("--run must be 1 or more")
 			}
 			return s.checkWait(r.wait)
 		},
-		RunE: s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
-			r.start(s, args[0])
+		RunE: s.Dialled(func(ctx context.Context, c *trunkline.Client, args []string) error {
+			r.start(s.Shell, args[0])
 			return s.report(&r.task, r.run(ctx, c), "Restored %s, %s and %s from %s, run %d")
 		}),
 	}
@@ -168,23 +133,23 @@ groups and the records that were never uploaded. A restore never takes a topic o
 	return cmd
 }
 
-func (s *Shell) checkWait(wait time.Duration) error {
+func (s *commands) checkWait(wait time.Duration) error {
 	if wait < time.Second {
-		return s.Usage("--wait must be 1s or more")
+		return shell.Usage("--wait must be 1s or more")
 	}
 	return nil
 }
 
 // report prints the notes of a command, and its result unless it has failed.
-func (s *Shell) report(t *task, err error, format string) error {
+func (s *commands) report(t *task, err error, format string) error {
 	t.clearLine()
 	sum := &t.summary
 	sum.Seconds = time.Since(t.started).Seconds()
-	if err == nil && *s.JSON {
+	if err == nil && s.JSON {
 		sum.Missed, sum.Notes = append([]missed{}, sum.Missed...), append([]string{}, sum.Notes...) // never null
 		return s.PrintJSON(sum)
 	}
-	if !*s.JSON {
+	if !s.JSON {
 		for _, m := range sum.Missed {
 			s.Note("%s/%d: the offsets %d to %d were deleted before they were copied", m.Topic, m.Partition, m.From, m.To-1)
 		}

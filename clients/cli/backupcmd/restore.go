@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
@@ -121,7 +122,7 @@ func (r *restoring) choose() (*run, error) {
 		r.number = r.dir.Newest
 	}
 	if r.number < r.dir.Oldest || r.number > r.dir.Newest {
-		return nil, r.shell.Usage("%s has the runs %d to %d, not %d", r.dir.path, r.dir.Oldest, r.dir.Newest, r.number)
+		return nil, shell.Usage("%s has the runs %d to %d, not %d", r.dir.path, r.dir.Oldest, r.dir.Newest, r.number)
 	}
 	from, err := r.dir.readRun(r.number)
 	if err != nil {

@@ -34,7 +34,7 @@ type lister struct {
 }
 
 // listRuns takes no lock, so that it neither waits for a backup nor stops one.
-func (s *Shell) listRuns(path string, verify bool) error {
+func (s *commands) listRuns(path string, verify bool) error {
 	l := lister{directory: directory{path: path}, verify: verify, checked: make(map[string]error)}
 	if err := l.loadRuns(s.Note); err != nil {
 		return err
@@ -89,8 +89,8 @@ func (l *lister) check(dir string, f file) error {
 	return err
 }
 
-func (s *Shell) printRuns(d *directory, all []listedRun) error {
-	if *s.JSON {
+func (s *commands) printRuns(d *directory, all []listedRun) error {
+	if s.JSON {
 		return s.PrintJSON(map[string]any{"directory": d.path, "cluster": d.Cluster, "runs": all})
 	}
 	w := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -19,7 +20,7 @@ import (
 
 // task is what both commands share: requests, retries, progress and the result.
 type task struct {
-	shell    *Shell
+	shell    *shell.Shell
 	wait     time.Duration
 	started  time.Time
 	terminal io.Writer // nil: no progress is shown
@@ -36,10 +37,10 @@ func (t *task) declareWait(cmd *cobra.Command) {
 	cmd.Flags().DurationVar(&t.wait, "wait", time.Minute, "how long to wait for a server or partition that is offline, or for a transaction")
 }
 
-func (t *task) start(s *Shell, dir string) {
+func (t *task) start(s *shell.Shell, dir string) {
 	t.shell, t.started, t.summary.Directory = s, time.Now(), dir
-	if !*s.JSON {
-		t.terminal = s.Terminal()
+	if !s.JSON {
+		t.terminal = s.ProgressStream()
 	}
 }
 
@@ -138,7 +139,7 @@ func (t *task) warn(err error) {
 		t.warned = append(t.warned[max(0, len(t.warned)-2*writersAtOnce):], err.Error())
 	}
 	t.mu.Unlock()
-	if !repeated && !*t.shell.JSON {
+	if !repeated && !t.shell.JSON {
 		t.clearLine()
 		printing.Lock()
 		defer printing.Unlock()

@@ -7,17 +7,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 
 func TestAlternatingErrorsAreReportedOnce(t *testing.T) {
-	warnings := 0
-	one := task{shell: &Shell{JSON: new(false), Warn: func(error) { warnings++ }}}
+	var stderr strings.Builder
+	one := task{shell: shell.New(shell.Streams{Stderr: &stderr, Env: func(string) string { return "" }})}
 	for range 3 {
 		one.warn(errors.New("a/0 is offline"))
 		one.warn(errors.New("a/1 is offline"))
 	}
-	if warnings != 2 {
+	if warnings := strings.Count(stderr.String(), "is offline"); warnings != 2 {
 		t.Errorf("%d warnings", warnings)
 	}
 }

@@ -4,7 +4,6 @@ package bridgecmd
 import (
 	"context"
 	"fmt"
-	"io"
 	"text/tabwriter"
 
 	"github.com/dustin/go-humanize"
@@ -19,46 +18,24 @@ import (
 // GroupPrefix begins the names of the groups in which bridges store how far they have exported.
 const GroupPrefix = doctor.BridgeGroupPrefix
 
-// Shell adapts a program to these commands. It exists because it is released; new packages use shell.Shell directly.
-type Shell struct {
-	Out  io.Writer
-	JSON *bool
-	Args func(least, most int) cobra.PositionalArgs
-	// Connected wraps a command that needs a connection.
-	Connected func(do func(context.Context, *trunkline.Client, []string) error) func(*cobra.Command, []string) error
-	PrintJSON func(any) error
-	// Complete completes one of the names that list returns.
-	Complete func(cmd *cobra.Command, list func(context.Context, *trunkline.Client) ([]string, error),
-		begun string) ([]cobra.Completion, cobra.ShellCompDirective)
-}
-
-// Adapt returns a Shell that delegates to the shell of the trunkline program.
-func Adapt(sh *shell.Shell) *Shell {
-	return &Shell{
-		Out:       sh.Out,
-		JSON:      &sh.JSON,
-		Args:      shell.ArgCount,
-		Connected: sh.Connected,
-		PrintJSON: sh.PrintJSON,
-		Complete:  sh.CompleteNames,
-	}
-}
+type commands struct{ *shell.Shell }
 
 // Commands returns the commands.
-func (s *Shell) Commands() []*cobra.Command {
+func Commands(sh *shell.Shell) []*cobra.Command {
+	s := &commands{sh}
 	return []*cobra.Command{{
-		Use: "ls", Short: "List what bridges copy", Args: s.Args(0, 0), RunE: s.Connected(s.list),
+		Use: "ls", Short: "List what bridges copy", Args: shell.ArgCount(0, 0), RunE: s.Connected(s.list),
 	}, {
-		Use: "info NAME", Short: "Describe a bridge", Args: s.Args(1, 1), RunE: s.Connected(s.describe), ValidArgsFunction: s.completeName,
+		Use: "info NAME", Short: "Describe a bridge", Args: shell.ArgCount(1, 1), RunE: s.Connected(s.describe), ValidArgsFunction: s.completeName,
 		SuggestFor: []string{"describe", "show"},
 	}}
 }
 
-func (s *Shell) completeName(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+func (s *commands) completeName(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	return s.Complete(cmd, func(ctx context.Context, c *trunkline.Client) ([]string, error) {
+	return s.CompleteNames(cmd, func(ctx context.Context, c *trunkline.Client) ([]string, error) {
 		bridges, err := c.Bridges(ctx)
 		var names []string
 		for _, b := range bridges {
@@ -68,12 +45,12 @@ func (s *Shell) completeName(cmd *cobra.Command, args []string, begun string) ([
 	}, begun)
 }
 
-func (s *Shell) list(ctx context.Context, c *trunkline.Client, _ []string) error {
+func (s *commands) list(ctx context.Context, c *trunkline.Client, _ []string) error {
 	bridges, err := c.Bridges(ctx)
 	if err != nil {
 		return err
 	}
-	if *s.JSON {
+	if s.JSON {
 		return s.PrintJSON(map[string][]trunkline.Bridge{"bridges": bridges})
 	}
 	t := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)
@@ -98,12 +75,12 @@ func lag(n int64) string {
 	return humanize.Comma(n)
 }
 
-func (s *Shell) describe(ctx context.Context, c *trunkline.Client, args []string) error {
+func (s *commands) describe(ctx context.Context, c *trunkline.Client, args []string) error {
 	b, err := c.BridgeInfo(ctx, args[0])
 	if err != nil {
 		return err
 	}
-	if *s.JSON {
+	if s.JSON {
 		return s.PrintJSON(b)
 	}
 	t := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)

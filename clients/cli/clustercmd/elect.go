@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -34,7 +35,7 @@ The partitions of ` + GroupsTopic + ` hold the committed offsets of consumer gro
 // GroupsTopic is the server's internal topic for consumer groups.
 const GroupsTopic = "__groups"
 
-func (s *Shell) electCommand() *cobra.Command {
+func (s *commands) electCommand() *cobra.Command {
 	var unclean, dryRun, all, force bool
 	var topic string
 	var id trunkline.PartitionID
@@ -43,7 +44,7 @@ func (s *Shell) electCommand() *cobra.Command {
 		Short: "Run an unclean leader election, which can lose records", Long: electHelp,
 		Example: "  trunkline cluster elect --unclean orders/2 --dry-run\n  trunkline cluster elect --unclean orders/2\n" +
 			"  trunkline cluster elect --unclean --all --dry-run\n  trunkline cluster elect --unclean --all",
-		Args: s.Args(0, 1), DisableFlagsInUseLine: true,
+		Args: shell.ArgCount(0, 1), DisableFlagsInUseLine: true,
 	}
 	cmd.Flags().BoolVar(&unclean, "unclean", false, "accept that acknowledged records can be lost")
 	cmd.Flags().BoolVar(&all, "all", false, "elect a leader for every offline partition, including those of "+GroupsTopic)
@@ -53,20 +54,20 @@ func (s *Shell) electCommand() *cobra.Command {
 		if len(args) > 0 || all {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		return s.Complete(cmd, leaderless, begun)
+		return s.CompleteNames(cmd, leaderless, begun)
 	}
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
 		if all == (len(args) > 0) {
-			return s.Usage("name either one partition, such as orders/0, or --all for all offline partitions")
+			return shell.Usage("name either one partition, such as orders/0, or --all for all offline partitions")
 		}
 		if !all {
 			var ok bool
 			if topic, id, ok = address.CutPartition(args[0]); !ok {
-				return s.Usage("%q is not a partition; write TOPIC/PARTITION, such as orders/0, or --all", args[0])
+				return shell.Usage("%q is not a partition; write TOPIC/PARTITION, such as orders/0, or --all", args[0])
 			}
 		}
 		if !unclean {
-			return s.Usage("this election can lose acknowledged records; add --unclean to accept that, and --dry-run to see the effect first")
+			return shell.Usage("this election can lose acknowledged records; add --unclean to accept that, and --dry-run to see the effect first")
 		}
 		return nil
 	}
@@ -82,7 +83,7 @@ func (s *Shell) electCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if *s.JSON {
+		if s.JSON {
 			return s.PrintJSON(e)
 		}
 		_, err = fmt.Fprint(s.Out, describeElection(e))

@@ -47,7 +47,7 @@ type offlinePartition struct {
 	Reason string `json:"reason"`
 }
 
-func (s *Shell) electAll(ctx context.Context, c elector, dryRun bool) error {
+func (s *commands) electAll(ctx context.Context, c elector, dryRun bool) error {
 	offline, err := listOffline(ctx, c)
 	if err != nil {
 		return err
@@ -76,7 +76,7 @@ func (s *Shell) electAll(ctx context.Context, c elector, dryRun bool) error {
 
 // electEach prints each election at once, so that an interrupted command leaves a record of the losses. It returns the
 // refusals of the server, and ends at any other error, after which an election may have happened without a report.
-func (s *Shell) electEach(ctx context.Context, c elector, offline []offlinePartition, result *elections) (map[partitionName]error, error) {
+func (s *commands) electEach(ctx context.Context, c elector, offline []offlinePartition, result *elections) (map[partitionName]error, error) {
 	failures := make(map[partitionName]error)
 	for _, p := range offline {
 		short, cancel := context.WithTimeout(ctx, electTime)
@@ -90,7 +90,7 @@ func (s *Shell) electEach(ctx context.Context, c elector, offline []offlineParti
 			return failures, fmt.Errorf("elect a leader for %s/%d: %w", p.Topic, p.Partition, err)
 		}
 		result.Elections = append(result.Elections, e)
-		if *s.JSON {
+		if s.JSON {
 			continue
 		}
 		if _, err := fmt.Fprint(s.Out, describeElection(e)); err != nil {
@@ -142,8 +142,8 @@ func (r *elections) addOffline(offline []offlinePartition, failures map[partitio
 	}
 }
 
-func (s *Shell) printElections(r elections) error {
-	if *s.JSON {
+func (s *commands) printElections(r elections) error {
+	if s.JSON {
 		return s.PrintJSON(r)
 	}
 	stays, have := "stays", "have"

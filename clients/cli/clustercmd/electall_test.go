@@ -8,6 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -78,7 +79,9 @@ func TestElectAllCoversMoreThanTheServerListsAndFailsIfOneStaysOffline(t *testin
 		synctest.Test(t, func(t *testing.T) {
 			var out strings.Builder
 			c.online = make(map[string]bool)
-			err := (&Shell{Out: &out, JSON: new(false)}).electAll(t.Context(), &c.outage, c.dryRun)
+			sh := shell.New(shell.Streams{Stdout: &out})
+			err := (&commands{Shell: sh}).electAll(t.Context(), &c.outage, c.dryRun)
+			_ = sh.Out.Flush() // a strings.Builder does not fail
 			if got := out.String(); (err != nil) != c.fails || !strings.Contains(got, c.want) || !strings.Contains(got, GroupsTopic+"/0") {
 				t.Errorf("%s: %v, after %s", name, err, got[max(len(got)-300, 0):])
 			}

@@ -17,12 +17,12 @@ import (
 
 const stateRunning = "running"
 
-func (s *Shell) info(ctx context.Context, c *trunkline.Client, _ []string) error {
+func (s *commands) info(ctx context.Context, c *trunkline.Client, _ []string) error {
 	info, err := c.ClusterInfo(ctx)
 	if err != nil {
 		return err
 	}
-	if *s.JSON {
+	if s.JSON {
 		return s.PrintJSON(info)
 	}
 	if info.Level == 0 && len(info.Brokers) == 1 { // it does not repeat what its greeting says

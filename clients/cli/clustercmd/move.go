@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/words"
@@ -44,7 +45,7 @@ type mover struct {
 	result func(context.Context, *trunkline.Client, subject) (string, error)
 }
 
-func (s *Shell) moveCommands() []*cobra.Command {
+func (s *commands) moveCommands() []*cobra.Command {
 	var to []int32
 	var fewerRacks bool
 	var plan *trunkline.Moves
@@ -77,7 +78,7 @@ func (s *Shell) moveCommands() []*cobra.Command {
 	move.PreRunE = func(cmd *cobra.Command, args []string) (err error) {
 		var ok bool
 		if to, ok = request.ParseBrokers(*ids); !ok {
-			return s.Usage("--to needs the ids of different brokers, such as --to 4,2,1")
+			return shell.Usage("--to needs the ids of different brokers, such as --to 4,2,1")
 		}
 		return parse(cmd, args)
 	}
@@ -126,7 +127,7 @@ func (s *Shell) moveCommands() []*cobra.Command {
 	})}
 }
 
-func (s *Shell) moveCommand(m mover) *cobra.Command {
+func (s *commands) moveCommand(m mover) *cobra.Command {
 	var of subject
 	var dryRun, yes, noWait bool
 	cmd := &cobra.Command{
@@ -139,13 +140,13 @@ func (s *Shell) moveCommand(m mover) *cobra.Command {
 	cmd.Flags().BoolVar(&noWait, "no-wait", false, "exit as soon as the moves have started")
 	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
 		plan, err := m.ask(ctx, c, of, trunkline.MoveOptions{DryRun: true})
-		if err == nil && (dryRun || !*s.JSON) {
+		if err == nil && (dryRun || !s.JSON) {
 			err = s.printMoves(plan, dryRun)
 		}
 		if err != nil || dryRun {
 			return err
 		}
-		if terminal := s.Terminal(); *s.JSON && !yes && terminal != nil {
+		if terminal := s.ProgressStream(); s.JSON && !yes && terminal != nil {
 			fmt.Fprint(terminal, describeMoves(plan, false))
 		}
 		question := "Begin these moves?"
@@ -155,7 +156,7 @@ func (s *Shell) moveCommand(m mover) *cobra.Command {
 		if err = s.Confirm(ctx, yes || plan.Count == 0 && m.question == "", question); err == nil {
 			plan, err = m.ask(ctx, c, of, trunkline.MoveOptions{})
 		}
-		if err == nil && *s.JSON {
+		if err == nil && s.JSON {
 			err = s.PrintJSON(plan)
 		}
 		if err != nil || noWait && plan.StuckCount == 0 {
@@ -169,7 +170,7 @@ func (s *Shell) moveCommand(m mover) *cobra.Command {
 }
 
 // finish waits for the moves of a command, and prints its result.
-func (s *Shell) finish(ctx context.Context, c *trunkline.Client, of subject, m mover, plan *trunkline.Moves) error {
+func (s *commands) finish(ctx context.Context, c *trunkline.Client, of subject, m mover, plan *trunkline.Moves) error {
 	last, err := s.awaitMoves(ctx, c, of.text, plan)
 	if err != nil {
 		return err
@@ -178,7 +179,7 @@ func (s *Shell) finish(ctx context.Context, c *trunkline.Client, of subject, m m
 		return m.errStuck(of, last)
 	}
 	line, err := m.result(ctx, c, of)
-	if err == nil && !*s.JSON {
+	if err == nil && !s.JSON {
 		_, err = fmt.Fprintln(s.Out, line)
 	}
 	return err
@@ -198,7 +199,7 @@ func isUndone(earlier, now *trunkline.Moves) bool {
 	})
 }
 
-func (s *Shell) balanced(ctx context.Context, c *trunkline.Client, plan *trunkline.Moves) (string, error) {
+func (s *commands) balanced(ctx context.Context, c *trunkline.Client, plan *trunkline.Moves) (string, error) {
 	var left *trunkline.Moves
 	err := s.awaitTrue(ctx, c, errors.New("moves were cancelled, by another command or for lack of disk space"), func(c *trunkline.Client) (_ bool, err error) {
 		left, err = c.Rebalance(ctx, trunkline.MoveOptions{DryRun: true})
@@ -221,7 +222,7 @@ func fixedResult(format string) func(context.Context, *trunkline.Client, subject
 	}
 }
 
-func (s *Shell) drained(ctx context.Context, c *trunkline.Client, of subject) (string, error) {
+func (s *commands) drained(ctx context.Context, c *trunkline.Client, of subject) (string, error) {
 	line := fmt.Sprintf("broker %d is drained; trunkline cluster rm %[1]d removes it", of.broker)
 	return line, s.awaitTrue(ctx, c, fmt.Errorf("another command has ended the drain of broker %d", of.broker), func(c *trunkline.Client) (bool, error) {
 		info, err := c.ClusterInfo(ctx)
@@ -229,7 +230,7 @@ func (s *Shell) drained(ctx context.Context, c *trunkline.Client, of subject) (s
 	})
 }
 
-func (s *Shell) moved(ctx context.Context, c *trunkline.Client, of subject, to []int32) (string, error) {
+func (s *commands) moved(ctx context.Context, c *trunkline.Client, of subject, to []int32) (string, error) {
 	undone := fmt.Errorf("the move of %s was cancelled, by another command or for lack of disk space", of.text)
 	return fmt.Sprintf("%s is on the brokers %s", of.text, words.Brokers(to)), s.awaitTrue(ctx, c, undone, func(c *trunkline.Client) (bool, error) {
 		again, err := c.MovePartition(ctx, of.topic, of.partition, to, trunkline.MoveOptions{DryRun: true})
@@ -238,26 +239,26 @@ func (s *Shell) moved(ctx context.Context, c *trunkline.Client, of subject, to [
 }
 
 // takeSubject makes a command parse and complete the argument that its usage line names.
-func (s *Shell) takeSubject(cmd *cobra.Command, of *subject) {
+func (s *commands) takeSubject(cmd *cobra.Command, of *subject) {
 	usage, _, _ := strings.Cut(cmd.Use, " --")
 	isBroker, isPartition := strings.Contains(usage, "ID"), strings.Contains(usage, "TOPIC")
 	list := brokerIDs
 	switch {
 	case isBroker && isPartition:
-		cmd.Args = s.Args(0, 1)
+		cmd.Args = shell.ArgCount(0, 1)
 	case isBroker:
-		cmd.Args = s.Args(1, 1)
+		cmd.Args = shell.ArgCount(1, 1)
 	case isPartition:
-		cmd.Args, list = s.Args(1, 1), partitionNames
+		cmd.Args, list = shell.ArgCount(1, 1), partitionNames
 	default:
-		cmd.Args, cmd.ValidArgsFunction = s.Args(0, 0), cobra.NoFileCompletions
+		cmd.Args, cmd.ValidArgsFunction = shell.ArgCount(0, 0), cobra.NoFileCompletions
 		return
 	}
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		return s.Complete(cmd, list, begun)
+		return s.CompleteNames(cmd, list, begun)
 	}
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
 		if len(args) == 0 {
@@ -272,15 +273,15 @@ func (s *Shell) takeSubject(cmd *cobra.Command, of *subject) {
 			of.broker = int32(id)
 			return nil
 		} else if isBroker {
-			return s.Usage("%q is not a broker; write its ID, as trunkline cluster info shows it", of.text)
+			return shell.Usage("%q is not a broker; write its ID, as trunkline cluster info shows it", of.text)
 		}
-		return s.Usage("%q is not a partition; write TOPIC/PARTITION, such as orders/0", of.text)
+		return shell.Usage("%q is not a partition; write TOPIC/PARTITION, such as orders/0", of.text)
 	}
 }
 
-func (s *Shell) completeWith(list func(context.Context, *trunkline.Client) ([]string, error)) cobra.CompletionFunc {
+func (s *commands) completeWith(list func(context.Context, *trunkline.Client) ([]string, error)) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, _ []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
-		return s.Complete(cmd, list, begun)
+		return s.CompleteNames(cmd, list, begun)
 	}
 }
 

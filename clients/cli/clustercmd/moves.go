@@ -27,7 +27,7 @@ const (
 	barWidth  = 30
 )
 
-func (s *Shell) movesCommand() *cobra.Command {
+func (s *commands) movesCommand() *cobra.Command {
 	var of subject
 	var wait bool
 	cmd := &cobra.Command{
@@ -55,8 +55,8 @@ func nameOfObstacle(o trunkline.Obstacle) string { return fmt.Sprintf("%s/%d", o
 
 func sizeOf(n int64) string { return humanize.IBytes(uint64(n)) }
 
-func (s *Shell) printMoves(all *trunkline.Moves, dryRun bool) error {
-	if *s.JSON {
+func (s *commands) printMoves(all *trunkline.Moves, dryRun bool) error {
+	if s.JSON {
 		return s.PrintJSON(all)
 	}
 	_, err := fmt.Fprint(s.Out, describeMoves(all, dryRun))
@@ -106,7 +106,7 @@ func describeObstacles(b *strings.Builder, head string, all []trunkline.Obstacle
 }
 
 // watch calls look until it returns true. After an error that may pass, as when the broker ends, it connects again.
-func (s *Shell) watch(ctx context.Context, c *trunkline.Client, look func(*trunkline.Client) (done bool, _ error)) error {
+func (s *commands) watch(ctx context.Context, c *trunkline.Client, look func(*trunkline.Client) (done bool, _ error)) error {
 	closeOwn := func() error { return nil }
 	defer func() { _ = closeOwn() }()
 	for answered := time.Now(); ; {
@@ -120,7 +120,7 @@ func (s *Shell) watch(ctx context.Context, c *trunkline.Client, look func(*trunk
 		case isRefusal && !refusal.Retriable(), time.Since(answered) > watchPatience:
 			return err
 		default:
-			if next, err := s.Dial(ctx); err == nil {
+			if next, err := s.Dial(ctx, trunkline.WithoutRetry()); err == nil {
 				_ = closeOwn()
 				c, closeOwn = next, next.Close
 			}
@@ -132,7 +132,7 @@ func (s *Shell) watch(ctx context.Context, c *trunkline.Client, look func(*trunk
 }
 
 // awaitTrue retries a check until it gives an answer. If the answer is false, it returns the error otherwise.
-func (s *Shell) awaitTrue(ctx context.Context, c *trunkline.Client, otherwise error, is func(*trunkline.Client) (bool, error)) error {
+func (s *commands) awaitTrue(ctx context.Context, c *trunkline.Client, otherwise error, is func(*trunkline.Client) (bool, error)) error {
 	var ok bool
 	if err := s.watch(ctx, c, func(c *trunkline.Client) (_ bool, err error) { ok, err = is(c); return true, err }); err != nil || ok {
 		return err
@@ -141,11 +141,11 @@ func (s *Shell) awaitTrue(ctx context.Context, c *trunkline.Client, otherwise er
 }
 
 // awaitMoves shows the progress until no move of a subject is left, and returns the last answer.
-func (s *Shell) awaitMoves(ctx context.Context, c *trunkline.Client, of string, plan *trunkline.Moves) (*trunkline.Moves, error) {
+func (s *commands) awaitMoves(ctx context.Context, c *trunkline.Client, of string, plan *trunkline.Moves) (*trunkline.Moves, error) {
 	if plan.Count == 0 {
 		return plan, nil
 	}
-	terminal, last, noted := s.Terminal(), plan, time.Now()
+	terminal, last, noted := s.ProgressStream(), plan, time.Now()
 	err := s.watch(ctx, c, func(c *trunkline.Client) (bool, error) {
 		now, err := c.Moves(ctx, of)
 		if err != nil {

@@ -22,7 +22,7 @@ broker's HTTP port runs the same check.
 If you may alter the cluster, the check first brings a broker with a slow disk back into the in-sync replicas for a
 minute, which slows publishes.`
 
-func (s *Shell) restartCommand() *cobra.Command {
+func (s *commands) restartCommand() *cobra.Command {
 	var of subject
 	var wait, allowOffline bool
 	cmd := &cobra.Command{
@@ -54,12 +54,12 @@ func (s *Shell) restartCommand() *cobra.Command {
 }
 
 // printRestartCheck returns an error if the broker must not stop.
-func (s *Shell) printRestartCheck(check *trunkline.RestartCheck) (err error) {
+func (s *commands) printRestartCheck(check *trunkline.RestartCheck) (err error) {
 	var b strings.Builder
 	if describeObstacles(&b, "PARTITION", check.Partitions, check.Count); check.Safe {
 		fmt.Fprintf(&b, "broker %d may stop now\n", check.Broker)
 	}
-	if *s.JSON {
+	if s.JSON {
 		err = s.PrintJSON(check)
 	} else {
 		_, err = fmt.Fprint(s.Out, b.String())

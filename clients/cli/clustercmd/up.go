@@ -18,6 +18,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/doctor"
@@ -76,10 +77,10 @@ type upOptions struct {
 	wrong          func(string, ...any) error // returns an error of the command line
 }
 
-func (s *Shell) upCommand() *cobra.Command {
-	o := upOptions{wrong: s.Usage}
+func (s *commands) upCommand() *cobra.Command {
+	o := upOptions{wrong: shell.Usage}
 	cmd := &cobra.Command{
-		Use: "up [-n N] [--data DIR] [--port PORT]", Short: "Run a cluster on this machine, to try it out", Long: upHelp, Args: s.Args(0, 0),
+		Use: "up [-n N] [--data DIR] [--port PORT]", Short: "Run a cluster on this machine, to try it out", Long: upHelp, Args: shell.ArgCount(0, 0),
 		Example:    "  trunkline cluster up\n  trunkline cluster up -n 5 --data ./cluster --port 9765",
 		SuggestFor: []string{"start", "run", "create"}, ValidArgsFunction: cobra.NoFileCompletions, DisableFlagsInUseLine: true,
 	}
@@ -203,12 +204,12 @@ func (o *upOptions) resume(p *plan) error {
 type tools struct{ server, java, etcd string }
 
 // find looks for the programs, and says how to install what is missing.
-func (s *Shell) find(o *upOptions, p *plan) (t tools, err error) {
+func (s *commands) find(o *upOptions, p *plan) (t tools, err error) {
 	if runtime.GOOS != "linux" && runtime.GOOS != "darwin" {
 		return t, errors.New("cluster up works on Linux and macOS only, as trunkline-server does")
 	}
 	if t.server = o.server; t.server == "" {
-		if t.server, err = s.FindServer(); err != nil {
+		if t.server, err = s.findServer(); err != nil {
 			return t, errors.New("trunkline-server is neither beside this program nor in PATH; install it, or name it with --server PATH")
 		}
 	} else if t.server, err = exec.LookPath(o.server); err != nil {
@@ -243,7 +244,7 @@ func findZookeeper() (java string, err error) {
 }
 
 // up runs the cluster until ctx ends or the process gets a signal.
-func (s *Shell) up(ctx context.Context, o *upOptions, p *plan) (err error) {
+func (s *commands) up(ctx context.Context, o *upOptions, p *plan) (err error) {
 	if err := p.checkPorts(); err != nil {
 		return err
 	}
@@ -333,7 +334,7 @@ type brokerJSON struct {
 }
 
 // welcome prints what to type next, and the warnings since the start.
-func (s *Shell) welcome(ctx context.Context, o *upOptions, c *cluster) error {
+func (s *commands) welcome(ctx context.Context, o *upOptions, c *cluster) error {
 	if err := c.meet(ctx); err != nil {
 		return err
 	}
@@ -344,7 +345,7 @@ func (s *Shell) welcome(ctx context.Context, o *upOptions, c *cluster) error {
 		out.Kafka = strings.Trim(out.Kafka+","+c.kafka(last), ",")
 	}
 	var err error
-	if *s.JSON {
+	if s.JSON {
 		err = s.PrintJSON(out)
 	} else {
 		console := "Web console:   http://" + c.http(1) + "/\n"
@@ -394,7 +395,7 @@ func commandName() string {
 }
 
 // tell prints an event. A broker that has not ended before is not mentioned when it is ready.
-func (s *Shell) tell(e event, restart string, shown repeats) {
+func (s *commands) tell(e event, restart string, shown repeats) {
 	switch e.kind {
 	case said:
 		if shown.isNew(e.text, time.Now()) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -20,14 +21,14 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/timestamp"
 )
 
-func (a *Shell) logDumpCommand() *cobra.Command {
+func (a *commands) logDumpCommand() *cobra.Command {
 	var records bool
 	cmd := &cobra.Command{
 		Use:   "dump DIR [--records]",
 		Short: "Print the batches of a partition's directory",
 		Long: "Print each batch of a partition's directory, and with --records each record. With --json every line is an\n" +
 			"object. If a batch is corrupt, it is printed as such and the exit code is 1.",
-		Args: a.Args(1, 1), DisableFlagsInUseLine: true,
+		Args: shell.ArgCount(1, 1), DisableFlagsInUseLine: true,
 	}
 	cmd.Flags().BoolVar(&records, "records", false, "print the records too")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -36,7 +37,7 @@ func (a *Shell) logDumpCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		p := &dumper{Shell: a, dir: d, records: records}
+		p := &dumper{Shell: a.Shell, dir: d, records: records}
 		defer p.unpack.Close()
 		return p.dump(cmd.Context())
 	}
@@ -45,7 +46,7 @@ func (a *Shell) logDumpCommand() *cobra.Command {
 
 // dumper prints a partition's directory. It holds one batch, and only a sound one.
 type dumper struct {
-	*Shell
+	*shell.Shell
 	dir     *logDir
 	records bool
 	damaged int
@@ -72,7 +73,7 @@ func (p *dumper) segment(ctx context.Context, g logSegment) error {
 	}
 	defer f.Close()
 	name := kafkalog.SegmentName(g.base)
-	if !*p.JSON {
+	if !p.JSON {
 		fmt.Fprintf(p.Out, "%s bytes %d\n", name, g.size)
 	}
 	w := kafkalog.NewWalker(in, g.size, math.MaxInt64)
@@ -124,7 +125,7 @@ func (p *dumper) printBatch(file string, b *kafkalog.Walked, outcome string) err
 	if b.Err != nil {
 		p.damaged++
 	}
-	if *p.JSON {
+	if p.JSON {
 		out := describe(file, b)
 		out.Marker = outcome
 		return p.PrintJSON(out)
@@ -204,7 +205,7 @@ func (p *dumper) printRecords(file string, f io.ReaderAt, b *kafkalog.Walked) er
 	}
 	if err := p.unpack.Err(); err != nil {
 		p.damaged++
-		if *p.JSON {
+		if p.JSON {
 			return p.PrintJSON(BatchJSON{File: file, Position: b.Position, Error: err.Error()})
 		}
 		fmt.Fprintf(p.Out, "  DAMAGED: %v\n", err)
@@ -213,7 +214,7 @@ func (p *dumper) printRecords(file string, f io.ReaderAt, b *kafkalog.Walked) er
 }
 
 func (p *dumper) printRecord(o record.Offset, r *record.Record) error {
-	if *p.JSON {
+	if p.JSON {
 		out := trunkline.Record{Topic: p.dir.topic, Partition: p.dir.partition, Offset: o, Timestamp: time.UnixMilli(r.Timestamp), Key: r.Key, Value: r.Value}
 		for _, h := range r.Headers {
 			out.Headers = append(out.Headers, headerText(h))

@@ -15,13 +15,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	"github.com/trunkline-mq/trunkline/internal/dirent"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-func (a *Shell) logExportCommand() *cobra.Command {
+func (a *commands) logExportCommand() *cobra.Command {
 	var to string
 	var compacted bool
 	cmd := &cobra.Command{
@@ -33,7 +34,7 @@ func (a *Shell) logExportCommand() *cobra.Command {
 			"if it is corrupt, or has an open transaction or deleted messages of a stream. Aborted records are left out.\n\n" +
 			"The topic in Kafka must have one replica; add others afterwards. With more replicas, the broker copies the log of the\n" +
 			"partition's leader a second after its start, and the exported records are gone.",
-		Args: a.Args(1, 1), DisableFlagsInUseLine: true,
+		Args: shell.ArgCount(1, 1), DisableFlagsInUseLine: true,
 	}
 	copyTo(cmd, &to)
 	cmd.Flags().BoolVar(&compacted, "compacted", false, compactedHelp)
@@ -54,7 +55,7 @@ type ExportJSON struct {
 	Next     int64  `json:"next"`
 }
 
-func (a *Shell) exportLog(ctx context.Context, from, to string, compacted bool) error {
+func (a *commands) exportLog(ctx context.Context, from, to string, compacted bool) error {
 	d, to, err := a.copyFrom(from, to)
 	if err != nil {
 		return err
@@ -68,7 +69,7 @@ func (a *Shell) exportLog(ctx context.Context, from, to string, compacted bool) 
 		return err
 	}
 	v := d.verifier(gaps, func(f kafkalog.Finding) {
-		if *a.JSON {
+		if a.JSON {
 			a.Warn(errors.New(f.String()))
 			return
 		}
@@ -92,7 +93,7 @@ func (a *Shell) exportLog(ctx context.Context, from, to string, compacted bool) 
 		return fmt.Errorf("export to %s: %w", to, err)
 	}
 	done := ExportJSON{to, x.segments, x.batches, x.bytes, int64(x.first), int64(x.next)}
-	if *a.JSON {
+	if a.JSON {
 		return a.PrintJSON(done)
 	}
 	_, err = fmt.Fprintf(a.Out, "exported to %s: segments %d, batches %d, bytes %d, offsets %d to %d\n",
@@ -124,7 +125,7 @@ func copyTo(cmd *cobra.Command, to *string) {
 
 // copyFrom lists the log to copy and returns the target's absolute path. It refuses a target that is not empty or is
 // inside the log's directory.
-func (a *Shell) copyFrom(from, to string) (d *logDir, target string, err error) {
+func (a *commands) copyFrom(from, to string) (d *logDir, target string, err error) {
 	if d, err = listLog(from); err != nil {
 		return nil, "", err
 	}
@@ -132,7 +133,7 @@ func (a *Shell) copyFrom(from, to string) (d *logDir, target string, err error) 
 		return nil, "", err
 	}
 	if to == d.path || strings.HasPrefix(to, d.path+string(filepath.Separator)) {
-		return nil, "", a.Usage("%s is inside the log that is copied; name another directory", to)
+		return nil, "", shell.Usage("%s is inside the log that is copied; name another directory", to)
 	}
 	entries, err := os.ReadDir(to)
 	entries = slices.DeleteFunc(entries, dirent.IsIncidental)

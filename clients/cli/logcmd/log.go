@@ -3,7 +3,6 @@
 package logcmd
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -22,34 +21,11 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// Shell adapts a program to these commands. It exists because it is released; new packages use shell.Shell directly.
-type Shell struct {
-	Out       *bufio.Writer
-	JSON      *bool                                      // output is JSON; set when the flags are parsed
-	Begin     func()                                     // called when the arguments are valid: later errors are not errors of usage
-	Args      func(least, most int) cobra.PositionalArgs // checks the number of arguments
-	Usage     func(format string, args ...any) error     // returns an error of usage
-	PrintJSON func(v any) error
-	Note      func(format string, args ...any) // prints to standard error
-	Warn      func(err error)                  // prints an error after which the command continues
-}
-
-// Adapt returns a Shell that delegates to the shell of the trunkline program.
-func Adapt(sh *shell.Shell) *Shell {
-	return &Shell{
-		Out:       sh.Out,
-		JSON:      &sh.JSON,
-		Begin:     sh.Begin,
-		Args:      shell.ArgCount,
-		Usage:     shell.Usage,
-		PrintJSON: sh.PrintJSON,
-		Note:      sh.Note,
-		Warn:      sh.Warn,
-	}
-}
+type commands struct{ *shell.Shell }
 
 // Commands returns the commands dump, verify, export and repair.
-func (a *Shell) Commands() []*cobra.Command {
+func Commands(sh *shell.Shell) []*cobra.Command {
+	a := &commands{sh}
 	return []*cobra.Command{a.logDumpCommand(), a.logVerifyCommand(), a.logExportCommand(), a.logRepairCommand()}
 }
 
@@ -176,14 +152,14 @@ func (d *logDir) open(g logSegment) (*os.File, *io.SectionReader, error) {
 // compactedHelp explains the flag that verify and export share.
 const compactedHelp = "allow offsets to be missing, as in a log that Kafka compacted"
 
-func (a *Shell) logVerifyCommand() *cobra.Command {
+func (a *commands) logVerifyCommand() *cobra.Command {
 	var compacted bool
 	cmd := &cobra.Command{
 		Use:   "verify DIR [--compacted]",
 		Short: "Check a partition's directory for corruption",
 		Long: "Check every batch (format, length, checksum, offset, leader epoch) and every index entry of a partition's\n" +
 			"directory. Each error is printed with its file, byte position and offset. The exit code is 0 if there are no errors.",
-		Args: a.Args(1, 1), DisableFlagsInUseLine: true,
+		Args: shell.ArgCount(1, 1), DisableFlagsInUseLine: true,
 	}
 	cmd.Flags().BoolVar(&compacted, "compacted", false, compactedHelp)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -213,7 +189,7 @@ type verifiedJSON struct {
 	Next     int64  `json:"next"`
 }
 
-func (a *Shell) verifyLog(ctx context.Context, path string, compacted bool) error {
+func (a *commands) verifyLog(ctx context.Context, path string, compacted bool) error {
 	d, err := listLog(path)
 	if err != nil {
 		return err
@@ -223,7 +199,7 @@ func (a *Shell) verifyLog(ctx context.Context, path string, compacted bool) erro
 		return err
 	}
 	v := d.verifier(gaps, func(f kafkalog.Finding) {
-		if *a.JSON {
+		if a.JSON {
 			// The writer keeps its first error, which the end of the command reports.
 			_ = a.PrintJSON(FindingJSON{f.File, f.Position, int64(f.Offset), f.Fault, f.What})
 			return
@@ -234,7 +210,7 @@ func (a *Shell) verifyLog(ctx context.Context, path string, compacted bool) erro
 		return err
 	}
 	n := v.Findings()
-	if *a.JSON {
+	if a.JSON {
 		summary := verifiedJSON{Path: path, Sound: n == 0, Faults: n, Segments: len(d.segments), Batches: v.Batches(),
 			First: int64(d.segments[0].base), Next: int64(v.Next())}
 		if err := a.PrintJSON(summary); err != nil {
@@ -244,7 +220,7 @@ func (a *Shell) verifyLog(ctx context.Context, path string, compacted bool) erro
 	if n > 0 {
 		return fmt.Errorf("%s is damaged, errors: %d; trunkline log repair copies the valid records", path, n)
 	}
-	if *a.JSON {
+	if a.JSON {
 		return nil
 	}
 	a.Note("%s is intact: segments %d, batches %d, offsets %d to %d", path, len(d.segments), v.Batches(), d.segments[0].base, v.Next()-1)

@@ -12,12 +12,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-func (a *Shell) logRepairCommand() *cobra.Command {
+func (a *commands) logRepairCommand() *cobra.Command {
 	var to string
 	var compacted bool
 	cmd := &cobra.Command{
@@ -28,7 +29,7 @@ func (a *Shell) logRepairCommand() *cobra.Command {
 			"A server moves a corrupt partition to quarantine/ in its data directory. Its error QUARANTINED has the\n" +
 			"command that repairs it to its place in logs/. The running server then uses it within half a minute.",
 		Example: "  cd trunkline-data && trunkline log repair quarantine/orders-0.5f4c… --to logs/orders-0",
-		Args:    a.Args(1, 1), DisableFlagsInUseLine: true,
+		Args:    shell.ArgCount(1, 1), DisableFlagsInUseLine: true,
 	}
 	copyTo(cmd, &to)
 	cmd.Flags().BoolVar(&compacted, "compacted", false, compactedHelp)
@@ -55,7 +56,7 @@ type RepairedJSON struct {
 	Lost int64 `json:"lost"` // offsets
 }
 
-func (a *Shell) repairLog(ctx context.Context, from, to string, compacted bool) error {
+func (a *commands) repairLog(ctx context.Context, from, to string, compacted bool) error {
 	d, to, err := a.copyFrom(from, to)
 	if err != nil {
 		return err
@@ -79,7 +80,7 @@ func (a *Shell) repairLog(ctx context.Context, from, to string, compacted bool) 
 	gone := int64(0)
 	for _, l := range r.lost {
 		gone += int64(l.To - l.From)
-		if *a.JSON {
+		if a.JSON {
 			// The writer keeps its first error.
 			_ = a.PrintJSON(lostJSON{l.file, l.Position, int64(l.From), int64(l.To), kafkalog.FaultOf(l.Err), l.Err.Error()})
 			continue
@@ -87,7 +88,7 @@ func (a *Shell) repairLog(ctx context.Context, from, to string, compacted bool) 
 		fmt.Fprintf(a.Out, "%s position %d: %s\n", l.file, l.Position, l)
 	}
 	first := int64(d.segments[0].base)
-	if *a.JSON {
+	if a.JSON {
 		return a.PrintJSON(RepairedJSON{ExportJSON{to, r.segments, r.batches, r.bytes, first, int64(r.next)}, gone})
 	}
 	_, err = fmt.Fprintf(a.Out, "repaired to %s: segments %d, batches %d, bytes %d, offsets %d to %d, of which %d are lost\n",

@@ -96,7 +96,7 @@ func compare(ctx context.Context, c *trunkline.Client, name string) (found compa
 }
 
 // printComparison prints nothing for a server that is alone.
-func (s *Shell) printComparison(found comparison) {
+func (s *commands) printComparison(found comparison) {
 	if len(found.brokers) > 0 && len(found.Differences)+len(found.Unknown) == 0 {
 		fmt.Fprintf(s.Out, "all %d brokers use the same files and configurations\n", len(found.brokers))
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	"github.com/trunkline-mq/trunkline/clients/cli/skeleton"
 )
@@ -19,7 +20,7 @@ import (
 const serverProgram = "trunkline-server"
 
 // fileCommands returns the commands that work on a plugin's file.
-func (s *Shell) fileCommands() []*cobra.Command {
+func (s *commands) fileCommands() []*cobra.Command {
 	return []*cobra.Command{{
 		Use: "verify FILE", Short: "Print the configuration for an executable, and check its permissions",
 		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("verify"),
@@ -51,7 +52,7 @@ func completeKind(_ *cobra.Command, args []string, begun string) ([]cobra.Comple
 }
 
 // byServer hands the rest of the command line over to the server's program, which takes the place of this process.
-func (s *Shell) byServer(command string) func(*cobra.Command, []string) error {
+func (s *commands) byServer(command string) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		for _, arg := range args {
 			if arg == "--help" || arg == "-h" {
@@ -59,12 +60,12 @@ func (s *Shell) byServer(command string) func(*cobra.Command, []string) error {
 			}
 		}
 		args, named := withoutServer(args)
-		*s.JSON = *s.JSON || s.AsksJSON(args) // the flags behind the command are the server's to read
+		s.JSON = s.JSON || shell.AsksJSON(args) // the flags behind the command are the server's to read
 		args = slices.DeleteFunc(args, func(arg string) bool { return arg == "--json" })
 		if len(args) == 0 {
-			return s.Usage("no file is named; use %s", cmd.UseLine())
+			return shell.Usage("no file is named; use %s", cmd.UseLine())
 		}
-		if *s.JSON {
+		if s.JSON {
 			args = append([]string{"--json"}, args...)
 		}
 		s.Begin()

@@ -17,7 +17,7 @@ func TestFileCommandsCompleteKinds(t *testing.T) {
 	} {
 		var out strings.Builder
 		root := new(cobra.Command)
-		root.AddCommand(new(Shell).fileCommands()...)
+		root.AddCommand(new(commands).fileCommands()...)
 		root.SetOut(&out)
 		root.SetErr(io.Discard)
 		root.SetArgs(strings.Split("__complete "+line, " "))

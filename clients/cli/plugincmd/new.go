@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/skeleton"
 	"github.com/trunkline-mq/trunkline/internal/buildinfo"
 )
@@ -25,13 +26,13 @@ protobuf (Debian: python3-grpcio python3-protobuf). Its first line names python3
 that interpreter has these packages.`
 
 // newCommand writes files by itself and needs no server.
-func (s *Shell) newCommand() *cobra.Command {
+func (s *commands) newCommand() *cobra.Command {
 	var dir string
 	p := skeleton.Plugin{Version: buildinfo.Module()}
 	cmd := &cobra.Command{
 		Use: "new KIND NAME [--lang LANG] [--dir DIR] [--checkout DIR]", Short: "Create the source of a new plugin", Long: newHelp,
 		Example: "  trunkline plugin new partitioner tenant --lang python\n  trunkline plugin new storage mine --checkout ~/trunkline",
-		Args:    s.Args(2, 2), ValidArgs: skeleton.Kinds(), DisableFlagsInUseLine: true,
+		Args:    shell.ArgCount(2, 2), ValidArgs: skeleton.Kinds(), DisableFlagsInUseLine: true,
 	}
 	f := cmd.Flags()
 	f.StringVar(&p.Lang, "lang", skeleton.Go, "write it in `LANG`: go, or python for a partitioner, objects or auth")
@@ -41,7 +42,7 @@ func (s *Shell) newCommand() *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		p.Kind, p.Name = args[0], args[1]
 		if err := p.Check(); err != nil {
-			return s.Usage("%w", err)
+			return shell.Usage("%w", err)
 		}
 		s.Begin()
 		return s.create(cmd.Context(), &p, dir)
@@ -49,7 +50,7 @@ func (s *Shell) newCommand() *cobra.Command {
 	return cmd
 }
 
-func (s *Shell) create(ctx context.Context, p *skeleton.Plugin, dir string) error {
+func (s *commands) create(ctx context.Context, p *skeleton.Plugin, dir string) error {
 	if p.Checkout != "" {
 		whole, err := filepath.Abs(p.Checkout)
 		if err != nil {
@@ -68,7 +69,7 @@ func (s *Shell) create(ctx context.Context, p *skeleton.Plugin, dir string) erro
 	if err != nil {
 		return err
 	}
-	if *s.JSON {
+	if s.JSON {
 		return s.PrintJSON(map[string]any{"kind": p.Kind, "name": p.Name, "lang": p.Lang, "dir": dir, "files": files})
 	}
 	if p.Lang != skeleton.Python {

@@ -18,7 +18,7 @@ import (
 )
 
 // runningCommands returns the commands that ask a server about its plugins.
-func (s *Shell) runningCommands() []*cobra.Command {
+func (s *commands) runningCommands() []*cobra.Command {
 	var all bool
 	reload := &cobra.Command{
 		Use: "reload KIND/NAME", Short: "Restart a plugin", Args: s.pluginArg, ValidArgsFunction: s.completePlugin,
@@ -33,17 +33,17 @@ func (s *Shell) runningCommands() []*cobra.Command {
 	}
 	reload.Flags().BoolVar(&all, "all", false, "reload on all brokers of the cluster")
 	return []*cobra.Command{{
-		Use: "ls", Short: "List the server's plugins, and where brokers differ", Args: s.Args(0, 0), RunE: s.Connected(s.list),
+		Use: "ls", Short: "List the server's plugins, and where brokers differ", Args: shell.ArgCount(0, 0), RunE: s.Connected(s.list),
 	}, {
 		Use: "info KIND/NAME", Short: "Describe a plugin and its process", Args: s.pluginArg, RunE: s.Connected(s.info), ValidArgsFunction: s.completePlugin,
 	}, reload}
 }
 
-func (s *Shell) completePlugin(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+func (s *commands) completePlugin(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	return s.Complete(cmd, func(ctx context.Context, c *trunkline.Client) (names []string, _ error) {
+	return s.CompleteNames(cmd, func(ctx context.Context, c *trunkline.Client) (names []string, _ error) {
 		plugins, err := c.Plugins(ctx)
 		for i := range plugins {
 			names = append(names, nameOf(&plugins[i]))
@@ -53,17 +53,17 @@ func (s *Shell) completePlugin(cmd *cobra.Command, args []string, begun string) 
 }
 
 // pluginArg takes one plugin, by kind and name.
-func (s *Shell) pluginArg(cmd *cobra.Command, args []string) error {
-	if err := s.Args(1, 1)(cmd, args); err != nil {
+func (s *commands) pluginArg(cmd *cobra.Command, args []string) error {
+	if err := shell.ArgCount(1, 1)(cmd, args); err != nil {
 		return err
 	}
 	if kind, name, ok := strings.Cut(args[0], "/"); !ok || kind == "" || name == "" || strings.Contains(name, "/") {
-		return s.Usage("%q is not KIND/NAME, such as partitioner/murmur2; trunkline plugin ls lists them", args[0])
+		return shell.Usage("%q is not KIND/NAME, such as partitioner/murmur2; trunkline plugin ls lists them", args[0])
 	}
 	return nil
 }
 
-func (s *Shell) list(ctx context.Context, c *trunkline.Client, _ []string) error {
+func (s *commands) list(ctx context.Context, c *trunkline.Client, _ []string) error {
 	plugins, err := c.Plugins(ctx)
 	if err != nil {
 		return err
@@ -72,7 +72,7 @@ func (s *Shell) list(ctx context.Context, c *trunkline.Client, _ []string) error
 	if err != nil {
 		return err
 	}
-	if *s.JSON {
+	if s.JSON {
 		return s.PrintJSON(struct {
 			Plugins []trunkline.Plugin `json:"plugins"`
 			comparison
@@ -106,7 +106,7 @@ type onBroker struct {
 	*trunkline.Plugin
 }
 
-func (s *Shell) info(ctx context.Context, c *trunkline.Client, args []string) error {
+func (s *commands) info(ctx context.Context, c *trunkline.Client, args []string) error {
 	found, err := compare(ctx, c, args[0])
 	if err != nil {
 		return err
@@ -123,7 +123,7 @@ func (s *Shell) info(ctx context.Context, c *trunkline.Client, args []string) er
 		return fmt.Errorf("%s: %w", found.Differences[0], err)
 	case err != nil:
 		return err
-	case *s.JSON:
+	case s.JSON:
 		return s.PrintJSON(struct {
 			*trunkline.Plugin
 			Brokers []onBroker `json:"brokers,omitempty"`
@@ -143,7 +143,7 @@ func (s *Shell) info(ctx context.Context, c *trunkline.Client, args []string) er
 	return t.Flush()
 }
 
-func (s *Shell) describe(p *trunkline.Plugin) error {
+func (s *commands) describe(p *trunkline.Plugin) error {
 	fmt.Fprintf(s.Out, "plugin %s/%s\n", p.Kind, p.Name)
 	t := shell.NewTable(s.Out)
 	for _, row := range [][2]string{
@@ -166,7 +166,7 @@ type reloaded struct {
 	LeftOut  []int32 `json:"left_out,omitempty"`
 }
 
-func (s *Shell) reload(ctx context.Context, c *trunkline.Client, name string, all bool) error {
+func (s *commands) reload(ctx context.Context, c *trunkline.Client, name string, all bool) error {
 	brokers, err := members(ctx, c)
 	if err != nil {
 		return err
@@ -189,7 +189,7 @@ func (s *Shell) reload(ctx context.Context, c *trunkline.Client, name string, al
 	if err != nil {
 		return err
 	}
-	if *s.JSON {
+	if s.JSON {
 		return s.PrintJSON(struct {
 			*trunkline.Plugin
 			reloaded
@@ -201,7 +201,7 @@ func (s *Shell) reload(ctx context.Context, c *trunkline.Client, name string, al
 	return err
 }
 
-func (s *Shell) reloadAll(ctx context.Context, c *trunkline.Client, name string, brokers []trunkline.ClusterBroker) (failure error) {
+func (s *commands) reloadAll(ctx context.Context, c *trunkline.Client, name string, brokers []trunkline.ClusterBroker) (failure error) {
 	var result reloaded
 	for _, b := range brokers {
 		outcome := "reloaded"
@@ -217,11 +217,11 @@ func (s *Shell) reloadAll(ctx context.Context, c *trunkline.Client, name string,
 				result.Reloaded = append(result.Reloaded, b.ID)
 			}
 		}
-		if !*s.JSON {
+		if !s.JSON {
 			fmt.Fprintf(s.Out, "broker %d: %s\n", b.ID, outcome)
 		}
 	}
-	if *s.JSON {
+	if s.JSON {
 		return errors.Join(failure, s.PrintJSON(result))
 	}
 	return failure

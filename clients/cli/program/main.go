@@ -69,16 +69,14 @@ func (a *app) logCommand() *cobra.Command {
 	cmd := shell.Parent("log", "Inspect, check, export and repair a partition's files")
 	cmd.Long = "Work on a partition's directory, <topic>-<partition>, without a server. Stop the server first: the end of a log\n" +
 		"that is being written looks corrupt."
-	family := logcmd.Adapt(a.shell)
-	cmd.AddCommand(family.Commands()...)
+	cmd.AddCommand(logcmd.Commands(a.shell)...)
 	return cmd
 }
 
 // pluginCommand groups the commands for plugins.
 func (a *app) pluginCommand() *cobra.Command {
 	cmd := shell.Parent("plugin", "List, restart, create, test and install plugins")
-	family := plugincmd.Adapt(a.shell)
-	cmd.AddCommand(family.Commands()...)
+	cmd.AddCommand(plugincmd.Commands(a.shell)...)
 	return cmd
 }
 
@@ -86,23 +84,20 @@ func (a *app) pluginCommand() *cobra.Command {
 func (a *app) bridgeCommand() *cobra.Command {
 	cmd := shell.Parent("bridge", "Show the bridges to NATS servers")
 	cmd.Long = "Show the bridges to NATS servers. The server's configuration lists them under bridges."
-	family := bridgecmd.Adapt(a.shell)
-	cmd.AddCommand(family.Commands()...)
+	cmd.AddCommand(bridgecmd.Commands(a.shell)...)
 	return cmd
 }
 
 // clusterCommand groups the commands for clusters.
 func (a *app) clusterCommand() *cobra.Command {
 	cmd := shell.Parent("cluster", "Manage a cluster, or run one on this machine")
-	family := clustercmd.Adapt(a.shell, plugincmd.FindServer)
-	cmd.AddCommand(family.Commands()...)
+	cmd.AddCommand(clustercmd.Commands(a.shell, plugincmd.FindServer)...)
 	return cmd
 }
 
 // backupCommands returns the commands that make and restore backups.
 func (a *app) backupCommands() []*cobra.Command {
-	family := backupcmd.Adapt(a.shell)
-	commands := family.Commands()
+	commands := backupcmd.Commands(a.shell)
 	for _, cmd := range commands {
 		cmd.Flags().StringVar(&a.shell.Server.Data, "data", "", "connect without credentials to the local server that uses the data directory `DIR`")
 		_ = cmd.MarkFlagDirname("data") // fails only for a flag that does not exist

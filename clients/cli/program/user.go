@@ -10,11 +10,10 @@ import (
 
 // accessCommands returns the commands for users, rules and logins.
 func (a *app) accessCommands() []*cobra.Command {
-	family := usercmd.Adapt(a.shell)
 	user := shell.Parent("user", "Manage users and their credentials")
 	acl := shell.Parent("acl", "Manage permissions (ACLs)")
-	user.AddCommand(family.UserCommands()...)
-	acl.AddCommand(family.ACLCommands()...)
+	user.AddCommand(usercmd.UserCommands(a.shell)...)
+	acl.AddCommand(usercmd.ACLCommands(a.shell)...)
 	acl.Long = "Manage the permissions of users with ACL rules.\n\n" + usercmd.RulesHelp
 	for _, cmd := range []*cobra.Command{user, acl} {
 		cmd.PersistentFlags().StringVar(&a.shell.Server.Data, "data", "", "connect without credentials to the local server that uses the data directory `DIR`")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/access"
 )
@@ -23,7 +24,8 @@ const RulesHelp = "Actions: produce, consume, describe, create, alter, delete, b
 	"The rules of the user '*' apply to all other users, including users that you add later."
 
 // ACLCommands returns the commands of trunkline acl.
-func (s *Shell) ACLCommands() []*cobra.Command {
+func ACLCommands(sh *shell.Shell) []*cobra.Command {
+	s := &commands{sh}
 	add := s.ruleCommand("add", "added", (*trunkline.Client).AddRule)
 	add.Short, add.SuggestFor = "Allow or deny actions of a user", []string{"allow", "deny", "grant"}
 	add.Example = "  trunkline acl add shop produce topic:orders\n  trunkline acl add billing consume 'topic:orders.>'\n" +
@@ -33,24 +35,24 @@ func (s *Shell) ACLCommands() []*cobra.Command {
 	rm.Short, rm.SuggestFor = "Delete rules of a user", []string{"delete", "remove", "revoke"}
 	rm.Example = "  trunkline acl rm shop produce topic:orders\n  trunkline acl rm billing consume topic:orders.secret --deny"
 	return []*cobra.Command{add, rm, {
-		Use: "ls [USER]", Short: "List the rules of a user, or of all users", Args: s.Args(0, 1), RunE: s.Connected(s.listRules),
+		Use: "ls [USER]", Short: "List the rules of a user, or of all users", Args: shell.ArgCount(0, 1), RunE: s.Connected(s.listRules),
 		Example: "  trunkline acl ls\n  trunkline acl ls shop", SuggestFor: []string{"list", "show"}, ValidArgsFunction: s.completeUser,
 	}, {
-		Use: "test USER ACTION RESOURCE", Short: "Show whether a user may do something, and the deciding rule", Args: s.Args(3, 3), RunE: s.Connected(s.test),
+		Use: "test USER ACTION RESOURCE", Short: "Show whether a user may do something, and the deciding rule", Args: shell.ArgCount(3, 3), RunE: s.Connected(s.test),
 		Long:    "Show whether a user may do something, and the deciding rule. Exit code 0: allowed. Exit code 10: denied.\n\n" + RulesHelp,
 		Example: "  trunkline acl test shop produce topic:orders", SuggestFor: []string{"check"}, ValidArgsFunction: s.completeRule,
 	}}
 }
 
-func (s *Shell) ruleCommand(name, done string, change func(*trunkline.Client, context.Context, trunkline.Rule) error) *cobra.Command {
+func (s *commands) ruleCommand(name, done string, change func(*trunkline.Client, context.Context, trunkline.Rule) error) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: name + " USER ACTION[,ACTION…] RESOURCE [--deny]", Args: s.Args(3, 3), DisableFlagsInUseLine: true, ValidArgsFunction: s.completeRule,
+		Use: name + " USER ACTION[,ACTION…] RESOURCE [--deny]", Args: shell.ArgCount(3, 3), DisableFlagsInUseLine: true, ValidArgsFunction: s.completeRule,
 		Long: "Change the rules of a user. The change also applies to open connections.\n\n" + RulesHelp,
 	}
 	deny := cmd.Flags().Bool("deny", false, "deny the actions instead of allowing them")
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
 		if strings.HasSuffix(args[2], ".") || strings.HasSuffix(args[2], ":") {
-			return s.Usage("%s is not complete; if it ends with >, quote it, as in '%[1]s>'", args[2])
+			return shell.Usage("%s is not complete; if it ends with >, quote it, as in '%[1]s>'", args[2])
 		}
 		return nil
 	}
@@ -62,7 +64,7 @@ func (s *Shell) ruleCommand(name, done string, change func(*trunkline.Client, co
 		if pattern, ok := strings.CutPrefix(r.Resource, "topic:"); ok && r.Deny && name == "add" {
 			s.noteUnmatched(ctx, c, pattern)
 		}
-		if !*s.JSON {
+		if !s.JSON {
 			_, err := fmt.Fprintf(s.Out, "%s rule: %s\n", done, describe(&r))
 			return err
 		}
@@ -76,7 +78,7 @@ func (s *Shell) ruleCommand(name, done string, change func(*trunkline.Client, co
 }
 
 // noteUnmatched points out a denial that may have a typing error, because nothing else would show that.
-func (s *Shell) noteUnmatched(ctx context.Context, c *trunkline.Client, pattern string) {
+func (s *commands) noteUnmatched(ctx context.Context, c *trunkline.Client, pattern string) {
 	matches := func(t trunkline.Topic) bool { return access.NamesTopic(pattern, t.Name) }
 	topics, err := c.Topics(ctx)
 	if err == nil && !slices.ContainsFunc(topics, matches) {
@@ -95,12 +97,12 @@ func describe(r *trunkline.Rule) string {
 	return strings.Join([]string{effect(r), r.User, r.Action, r.Resource}, " ")
 }
 
-func (s *Shell) listRules(ctx context.Context, c *trunkline.Client, args []string) error {
+func (s *commands) listRules(ctx context.Context, c *trunkline.Client, args []string) error {
 	rules, err := c.Rules(ctx, strings.Join(args, ""))
 	if err != nil {
 		return err
 	}
-	if *s.JSON {
+	if s.JSON {
 		return s.PrintJSON(map[string]any{"rules": append([]trunkline.Rule{}, rules...)})
 	}
 	t := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)
@@ -111,17 +113,17 @@ func (s *Shell) listRules(ctx context.Context, c *trunkline.Client, args []strin
 	return t.Flush()
 }
 
-func (s *Shell) test(ctx context.Context, c *trunkline.Client, args []string) error {
+func (s *commands) test(ctx context.Context, c *trunkline.Client, args []string) error {
 	d, err := c.TestAccess(ctx, args[0], args[1], args[2])
 	if err != nil {
 		return err
 	}
 	verdict, result := "allowed", error(nil)
 	if !d.Allowed {
-		verdict, result = "denied", s.Denied
+		verdict, result = "denied", shell.ErrUnhealthy
 	}
 	switch {
-	case *s.JSON:
+	case s.JSON:
 		err = s.PrintJSON(d)
 	case d.Rule != nil:
 		_, err = fmt.Fprintf(s.Out, "%s by the rule: %s\n", verdict, describe(d.Rule))
@@ -132,7 +134,7 @@ func (s *Shell) test(ctx context.Context, c *trunkline.Client, args []string) er
 }
 
 // completeRule completes a user, a list of actions, and a resource.
-func (s *Shell) completeRule(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+func (s *commands) completeRule(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	switch len(args) {
 	case 1:
 		var all []string
@@ -150,7 +152,7 @@ func (s *Shell) completeRule(cmd *cobra.Command, args []string, begun string) ([
 		}
 		return all, cobra.ShellCompDirectiveNoFileComp
 	case 2:
-		return s.Complete(cmd, resources, begun)
+		return s.CompleteNames(cmd, resources, begun)
 	}
 	return s.completeUser(cmd, args, begun)
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/words"
@@ -35,8 +36,8 @@ func droppedIdentities(earlier []string, u *trunkline.User) []string {
 }
 
 // completeIdentity completes an identity of the user that the first argument names.
-func (s *Shell) completeIdentity(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	return s.Complete(cmd, func(ctx context.Context, c *trunkline.Client) ([]string, error) {
+func (s *commands) completeIdentity(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	return s.CompleteNames(cmd, func(ctx context.Context, c *trunkline.Client) ([]string, error) {
 		u, err := c.UserInfo(ctx, strings.Join(args, ""))
 		if err != nil {
 			return nil, err
@@ -45,7 +46,7 @@ func (s *Shell) completeIdentity(cmd *cobra.Command, args []string, begun string
 	}, begun)
 }
 
-func (s *Shell) testTokenCommand() *cobra.Command {
+func (s *commands) testTokenCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "test-token FILE|- [--as USER]", Short: "Show which user a token selects, or which check it fails", DisableFlagsInUseLine: true,
 		Long: "Show which user a token selects, or which check it fails. The token is read from FILE, or with - from standard input.\n" +
@@ -53,7 +54,7 @@ func (s *Shell) testTokenCommand() *cobra.Command {
 		Example: "  trunkline user test-token token.txt\n  kubectl create token orders --audience trunkline | trunkline user test-token -",
 		Args: func(_ *cobra.Command, args []string) error { // the usual check would print an argument, which may be a token
 			if len(args) != 1 {
-				return s.Usage("name one file that contains the token, or - for standard input")
+				return shell.Usage("name one file that contains the token, or - for standard input")
 			}
 			return nil
 		},
@@ -82,9 +83,9 @@ func (s *Shell) testTokenCommand() *cobra.Command {
 }
 
 // readToken does not name a file that cannot be opened, because the name may be a token of any form.
-func (s *Shell) readToken(ctx context.Context, file string) (string, error) {
+func (s *commands) readToken(ctx context.Context, file string) (string, error) {
 	if file == "-" {
-		return target.ReadSecret("standard input", s.In(ctx))
+		return target.ReadSecret("standard input", shell.Interruptible(ctx, s.Stdin))
 	}
 	token, err := target.ReadSecretFile(file)
 	if failure, ok := errors.AsType[*fs.PathError](err); ok {
@@ -93,8 +94,8 @@ func (s *Shell) readToken(ctx context.Context, file string) (string, error) {
 	return token, err
 }
 
-func (s *Shell) printTokenTest(t *trunkline.TokenTest) error {
-	if *s.JSON {
+func (s *commands) printTokenTest(t *trunkline.TokenTest) error {
+	if s.JSON {
 		return s.PrintJSON(t)
 	}
 	rows := [][2]string{
@@ -111,7 +112,7 @@ func (s *Shell) printTokenTest(t *trunkline.TokenTest) error {
 }
 
 // printFields prints pairs of a name and a value, except those with an empty value.
-func (s *Shell) printFields(rows [][2]string) error {
+func (s *commands) printFields(rows [][2]string) error {
 	t := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)
 	for _, row := range rows {
 		if row[1] != "" {

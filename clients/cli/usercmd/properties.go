@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -31,7 +32,7 @@ type properties struct {
 
 const passwordFileHelp = "read the new password from `FILE`; - is standard input"
 
-func (s *Shell) declare(cmd *cobra.Command) *properties {
+func (s *commands) declare(cmd *cobra.Command) *properties {
 	f := cmd.Flags()
 	p := &properties{flags: f}
 	f.BoolVar(&p.admin, "admin", false, "allow everything, including user management")
@@ -123,11 +124,11 @@ type userJSON struct {
 type setUser func(context.Context, string, ...trunkline.UserOption) (*trunkline.User, string, error)
 
 // apply adds or changes a user, and prints the result. With a new token, standard output has only that token.
-func (s *Shell) apply(ctx context.Context, p *properties, name, done string, set setUser) (*trunkline.User, error) {
+func (s *commands) apply(ctx context.Context, p *properties, name, done string, set setUser) (*trunkline.User, error) {
 	if p.askPassword || p.passwordFile != "" {
 		password, err := s.newPassword(ctx, name, p.passwordFile)
 		if err != nil {
-			return nil, s.Usage("new password: %w", err)
+			return nil, shell.Usage("new password: %w", err)
 		}
 		if strings.TrimSpace(password) != password {
 			s.Note("the password begins or ends with white space, which is part of it")
@@ -140,7 +141,7 @@ func (s *Shell) apply(ctx context.Context, p *properties, name, done string, set
 	}
 	dropped := droppedIdentities(p.earlier, u)
 	switch {
-	case *s.JSON:
+	case s.JSON:
 		return u, s.PrintJSON(userJSON{u, token, dropped})
 	case token != "":
 		s.Note("%s user %s; keep this token, because it is not shown again", done, name)
@@ -155,23 +156,23 @@ func (s *Shell) apply(ctx context.Context, p *properties, name, done string, set
 }
 
 // newPassword reads a password from a file. Without one it asks twice on a terminal, or else reads standard input.
-func (s *Shell) newPassword(ctx context.Context, name, file string) (string, error) {
+func (s *commands) newPassword(ctx context.Context, name, file string) (string, error) {
 	if file != "" && file != "-" {
 		return target.ReadSecretFile(file)
 	}
-	password, onTerminal, err := s.Prompt(ctx, "New password of "+name+": ")
+	password, onTerminal, err := s.AskSecret(ctx, "New password of "+name+": ")
 	switch {
 	case err != nil:
 		return "", err
 	case !onTerminal:
-		if password, err = target.ReadSecret("standard input", s.In(ctx)); err != nil && file == "" {
+		if password, err = target.ReadSecret("standard input", shell.Interruptible(ctx, s.Stdin)); err != nil && file == "" {
 			err = fmt.Errorf("%w, unless --password-file names a file", err)
 		}
 		return password, err
 	case password == "":
 		return "", errors.New("it is empty; nothing was changed")
 	}
-	again, _, err := s.Prompt(ctx, "The same again: ")
+	again, _, err := s.AskSecret(ctx, "The same again: ")
 	if err == nil && again != password {
 		err = errors.New("the two entries differ; nothing was changed")
 	}

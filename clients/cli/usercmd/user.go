@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -22,23 +23,24 @@ import (
 )
 
 // UserCommands returns the commands of trunkline user.
-func (s *Shell) UserCommands() []*cobra.Command {
+func UserCommands(sh *shell.Shell) []*cobra.Command {
+	s := &commands{sh}
 	return []*cobra.Command{s.addCommand(), s.alterCommand(), s.passwdCommand(), s.removeCommand(), s.testTokenCommand(), {
-		Use: "ls", Short: "List the users", Args: s.Args(0, 0), RunE: s.Connected(s.list),
+		Use: "ls", Short: "List the users", Args: shell.ArgCount(0, 0), RunE: s.Connected(s.list),
 		Example:    "  trunkline user ls\n  trunkline user ls --data /var/lib/trunkline",
 		SuggestFor: []string{"list"}, ValidArgsFunction: cobra.NoFileCompletions,
 	}, {
-		Use: "info [NAME]", Short: "Show a user with its identities, or your own user and session", Args: s.Args(0, 1), RunE: s.Connected(s.info),
+		Use: "info [NAME]", Short: "Show a user with its identities, or your own user and session", Args: shell.ArgCount(0, 1), RunE: s.Connected(s.info),
 		Example: "  trunkline user info support\n  trunkline user info", SuggestFor: []string{"show"}, ValidArgsFunction: s.completeUser,
 	}, {
-		Use: "whoami", Short: "Show the user that you are authenticated as", Args: s.Args(0, 0), RunE: s.Connected(s.whoami),
+		Use: "whoami", Short: "Show the user that you are authenticated as", Args: shell.ArgCount(0, 0), RunE: s.Connected(s.whoami),
 		Example: "  trunkline user whoami\n  trunkline user whoami --token-file token.txt", ValidArgsFunction: cobra.NoFileCompletions,
 	}}
 }
 
-func (s *Shell) addCommand() *cobra.Command {
+func (s *commands) addCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "add NAME [flags]", Short: "Add a user", Args: s.Args(1, 1), SuggestFor: []string{"create", "new"}, ValidArgsFunction: cobra.NoFileCompletions,
+		Use: "add NAME [flags]", Short: "Add a user", Args: shell.ArgCount(1, 1), SuggestFor: []string{"create", "new"}, ValidArgsFunction: cobra.NoFileCompletions,
 		Long: "Add a user. Unless a flag sets another credential, the command reads a password from the terminal or from standard\n" +
 			"input. A user that is not an administrator has no permissions until you grant them with trunkline acl add.\n\n" +
 			"The first user must be an administrator, and be added on the server's machine. From then on, clients must authenticate.\n\n" +
@@ -53,7 +55,7 @@ func (s *Shell) addCommand() *cobra.Command {
 		before, _ := c.UserInfo(ctx, "") // only for the note below
 		u, err := s.apply(ctx, p, args[0], "added", c.AddUser)
 		switch {
-		case err != nil || *s.JSON:
+		case err != nil || s.JSON:
 		case before != nil && before.Name == "":
 			if now, _ := c.UserInfo(ctx, ""); now == nil || now.Name != u.Name { // otherwise auth.anonymous_user names it
 				s.Note("from now on, clients must authenticate; trunkline help login shows how")
@@ -66,9 +68,9 @@ func (s *Shell) addCommand() *cobra.Command {
 	return cmd
 }
 
-func (s *Shell) alterCommand() *cobra.Command {
+func (s *commands) alterCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "alter NAME [flags]", Short: "Change the credentials, limits or role of a user", Args: s.Args(1, 1), ValidArgsFunction: s.completeUser,
+		Use: "alter NAME [flags]", Short: "Change the credentials, limits or role of a user", Args: shell.ArgCount(1, 1), ValidArgsFunction: s.completeUser,
 		Long: "Change only the properties that you give as flags. Connections that authenticated with a changed credential are closed.\n" +
 			"--no-password, --token=false, --nkey '', --certificate '' and --identity '' remove a credential, and 0 removes a limit.\n\n" +
 			identityHelp,
@@ -83,7 +85,7 @@ func (s *Shell) alterCommand() *cobra.Command {
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		err := p.check()
 		if err == nil && len(p.options) == 0 && p.passwordFile == "" {
-			return s.Usage("name a change with a flag; trunkline user alter --help lists them")
+			return shell.Usage("name a change with a flag; trunkline user alter --help lists them")
 		}
 		return err
 	}
@@ -101,9 +103,9 @@ func (s *Shell) alterCommand() *cobra.Command {
 	return cmd
 }
 
-func (s *Shell) passwdCommand() *cobra.Command {
+func (s *commands) passwdCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "passwd [NAME] [--password-file FILE]", Short: "Set the password of a user, or your own", Args: s.Args(0, 1), DisableFlagsInUseLine: true,
+		Use: "passwd [NAME] [--password-file FILE]", Short: "Set the password of a user, or your own", Args: shell.ArgCount(0, 1), DisableFlagsInUseLine: true,
 		Long: "Set a password, from the terminal, from standard input or from a file. Connections that authenticated with the old\n" +
 			"password are closed. With --data, the command needs no credentials, so you can use it to reset a lost administrator\n" +
 			"password.",
@@ -119,7 +121,7 @@ func (s *Shell) passwdCommand() *cobra.Command {
 			return err
 		}
 		if u.Name == "" || len(args) == 0 && cmd.Flags().Changed("data") {
-			return s.Usage("this connection is not authenticated; name the user, as in trunkline user passwd NAME")
+			return shell.Usage("this connection is not authenticated; name the user, as in trunkline user passwd NAME")
 		}
 		p.askPassword = p.passwordFile == ""
 		_, err = s.apply(ctx, p, u.Name, "changed the password of", c.AlterUser)
@@ -128,9 +130,9 @@ func (s *Shell) passwdCommand() *cobra.Command {
 	return cmd
 }
 
-func (s *Shell) removeCommand() *cobra.Command {
+func (s *commands) removeCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "rm NAME [--yes]", Short: "Delete a user and its rules, and close its connections", Args: s.Args(1, 1), DisableFlagsInUseLine: true,
+		Use: "rm NAME [--yes]", Short: "Delete a user and its rules, and close its connections", Args: shell.ArgCount(1, 1), DisableFlagsInUseLine: true,
 		Example: "  trunkline user rm alice", SuggestFor: []string{"delete", "remove"}, ValidArgsFunction: s.completeUser,
 	}
 	yes := cmd.Flags().Bool("yes", false, "do not ask for confirmation")
@@ -148,7 +150,7 @@ func (s *Shell) removeCommand() *cobra.Command {
 		if err := c.DeleteUser(ctx, args[0]); err != nil {
 			return err
 		}
-		if *s.JSON {
+		if s.JSON {
 			return s.PrintJSON(deleted)
 		}
 		_, err := fmt.Fprintf(s.Out, "deleted user %s\n", args[0])
@@ -175,12 +177,12 @@ func ownedBy(ctx context.Context, c *trunkline.Client, user string) (all answer.
 	return all
 }
 
-func (s *Shell) list(ctx context.Context, c *trunkline.Client, _ []string) error {
+func (s *commands) list(ctx context.Context, c *trunkline.Client, _ []string) error {
 	users, err := c.Users(ctx)
 	if err != nil {
 		return err
 	}
-	if *s.JSON {
+	if s.JSON {
 		return s.PrintJSON(map[string]any{"users": append([]trunkline.User{}, users...)})
 	}
 	if len(users) == 0 {
@@ -204,12 +206,12 @@ func (s *Shell) list(ctx context.Context, c *trunkline.Client, _ []string) error
 	return t.Flush()
 }
 
-func (s *Shell) info(ctx context.Context, c *trunkline.Client, args []string) error {
+func (s *commands) info(ctx context.Context, c *trunkline.Client, args []string) error {
 	u, err := c.UserInfo(ctx, strings.Join(args, ""))
 	switch {
 	case err != nil:
 		return err
-	case *s.JSON:
+	case s.JSON:
 		return s.PrintJSON(u)
 	case u.Name == "":
 		s.Note(noUsers)
@@ -245,11 +247,11 @@ func limits(u *trunkline.User) string {
 	return strings.Join(all, ", ")
 }
 
-func (s *Shell) whoami(ctx context.Context, c *trunkline.Client, _ []string) error {
+func (s *commands) whoami(ctx context.Context, c *trunkline.Client, _ []string) error {
 	u, err := c.UserInfo(ctx, "")
 	switch {
 	case err != nil:
-	case *s.JSON:
+	case s.JSON:
 		err = s.PrintJSON(u)
 	case u.Name == "":
 		s.Note(noUsers)

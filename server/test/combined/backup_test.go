@@ -3,16 +3,11 @@ package combined
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"net"
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
-
-	"github.com/trunkline-mq/trunkline/clients/cli/backupcmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/clitest"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
@@ -146,30 +141,5 @@ func (c *call) runCLI(args ...string) error {
 }
 
 func (c *call) runCLIUntil(ctx context.Context, args []string) error {
-	shell := backupcmd.Shell{
-		JSON:      new(true),
-		Args:      cobra.RangeArgs,
-		Dial:      c.dialClient,
-		PrintJSON: func(any) error { return nil },
-		Usage:     fmt.Errorf,
-		Connected: func(run func(context.Context, *trunkline.Client, []string) error) func(*cobra.Command, []string) error {
-			return func(cmd *cobra.Command, args []string) error {
-				client, err := c.dialClient(cmd.Context())
-				if err != nil {
-					return err
-				}
-				defer func() { _ = client.Close() }() // the command has its outcome
-				return run(cmd.Context(), client, args)
-			}
-		},
-	}
-	program := &cobra.Command{SilenceErrors: true, SilenceUsage: true}
-	program.AddCommand(shell.Commands()...)
-	for _, cmd := range program.Commands() {
-		// Cobra keeps flags with completions for ever. Their values would keep the whole cluster in memory.
-		defer cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Value = nil })
-	}
-	program.SetOut(io.Discard)
-	program.SetArgs(append(args, "--wait", requestTimeout.String()))
-	return program.ExecuteContext(ctx)
+	return clitest.RunBackup(ctx, c.dialClient, append(args, "--wait", requestTimeout.String())...)
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	//lint:ignore SA1019 it is the only package outside the command line program that examines a server through a client
-	"github.com/trunkline-mq/trunkline/clients/cli/doctor"
+	"github.com/trunkline-mq/trunkline/clients/cli/clitest"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/server/test/combined/model"
 )
@@ -158,9 +158,8 @@ func (c *call) diagnose() ([]answer.Finding, error) {
 		return nil, err
 	}
 	defer func() { _ = client.Close() }() // the command has its outcome
-	var report doctor.Report
-	report.Examine(ctx, client)
-	return filter(report.Findings(), func(f answer.Finding) bool { return f.State == answer.FindingWarn || f.State == answer.FindingFail }), nil
+	findings := clitest.Examine(ctx, client)
+	return filter(findings, func(f answer.Finding) bool { return f.State == answer.FindingWarn || f.State == answer.FindingFail }), nil
 }
 
 // checkDiagnosis checks that doctor does not approve of a cluster in which a broker has been down for longer than its session.

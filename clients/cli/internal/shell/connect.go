@@ -33,7 +33,7 @@ func (sh *Shell) Dialled(do func(ctx context.Context, c *trunkline.Client, args 
 		if err := sh.Resolve(cmd.Context()); err != nil {
 			return err
 		}
-		c, err := Dial(cmd.Context(), sh.Target, append([]trunkline.Option{trunkline.WithHooks(trunkline.Hooks{Refused: sh.reportRefusal})}, opts...)...)
+		c, err := sh.Dial(cmd.Context(), append([]trunkline.Option{trunkline.WithHooks(trunkline.Hooks{Refused: sh.reportRefusal})}, opts...)...)
 		if err != nil {
 			return err
 		}
@@ -47,6 +47,14 @@ func (sh *Shell) Dialled(do func(ctx context.Context, c *trunkline.Client, args 
 		}
 		return meantTopic(cmd.Context(), c, args, do(cmd.Context(), c, args))
 	}
+}
+
+// Dial opens a connection to the target, which Resolve has set.
+func (sh *Shell) Dial(ctx context.Context, opts ...trunkline.Option) (*trunkline.Client, error) {
+	if sh.Connect != nil {
+		return sh.Connect(ctx)
+	}
+	return Dial(ctx, sh.Target, opts...)
 }
 
 // Resolve sets the target and starts the command. It may ask for a password.

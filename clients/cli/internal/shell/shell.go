@@ -16,6 +16,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/profile"
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 
 // Streams holds a command's input, output and environment.
@@ -33,6 +34,9 @@ type Shell struct {
 	Target  *target.Target // set by Resolve
 	JSON    bool
 	started bool // a command has started, so later errors are not usage errors
+
+	// Connect, if set, opens the connections of Dial in place of the target. Tests use it for servers on a simulated network.
+	Connect func(context.Context) (*trunkline.Client, error)
 
 	registryFlags profile.Registry
 

@@ -3,17 +3,12 @@
 package simtest
 
 import (
-	"bufio"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"path/filepath"
-	"strings"
 	"testing"
 
-	"github.com/spf13/cobra"
-
-	"github.com/trunkline-mq/trunkline/clients/cli/logcmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/clitest"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
@@ -90,20 +85,9 @@ func runLogCommand(t *testing.T, b *testcluster.Broker, args ...string) string {
 	t.Helper()
 	logs := directory{vfs.OS(), t.TempDir()}
 	directory{b.Files(), b.Data}.child("logs").copyTo(t, logs)
-	var output strings.Builder
-	out := bufio.NewWriter(&output)
-	shell := logcmd.Shell{
-		Out: out, JSON: new(false), Begin: func() {}, Usage: fmt.Errorf,
-		Args: func(int, int) cobra.PositionalArgs { return cobra.ArbitraryArgs },
-		Note: func(format string, args ...any) { fmt.Fprintf(out, format, args...) },
-		Warn: func(err error) { t.Error(err) },
-	}
-	var command cobra.Command
-	command.AddCommand(shell.Commands()...)
-	command.SetArgs(append(args, logs.child("t-0").path))
-	err := errors.Join(command.Execute(), out.Flush())
+	output, err := clitest.RunLog(t.Context(), append(args, logs.child("t-0").path)...)
 	if err != nil {
-		t.Fatalf("%v: %v\n%s", args, err, &output)
+		t.Fatalf("%v: %v\n%s", args, err, output)
 	}
-	return output.String()
+	return output
 }
