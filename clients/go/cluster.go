@@ -8,36 +8,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
-// Cluster describes the brokers that share topics, as one of them sees it, in the protocol's JSON.
-//
-// It is no alias of answer.Cluster, whose JSON has the keys in another order.
-type Cluster struct {
-	ID         string `json:"cluster"`
-	Controller *int32 `json:"controller"` // nil: none is known
-	// Level is the version of what the brokers exchange. 0: the server is alone.
-	Level int `json:"level"`
-	// MetadataError says why topics cannot be created or changed now, for example because the metadata store is away.
-	MetadataError string `json:"metadata_error,omitempty"`
-	// MetadataStore names that store, such as "ZooKeeper" or "etcd". It is set only with MetadataError.
-	MetadataStore string `json:"metadata_store,omitempty"`
-	// GroupsMinInSync is the min.insync of the consumer groups, or 0 if they have fewer than three replicas.
-	GroupsMinInSync int             `json:"groups_min_insync,omitempty"`
-	Brokers         []ClusterBroker `json:"brokers"`
-	// Offline contains at most 1000 partitions.
-	Offline []OfflinePartition `json:"offline"`
-	// UnderReplicated contains at most 1000 partitions of which a replica is down or not in sync.
-	UnderReplicated []PartitionReplicas `json:"under_replicated,omitempty"`
-	// BelowMinInSync contains at most 1000 under-replicated partitions that refuse publishes.
-	BelowMinInSync []PartitionReplicas `json:"below_min_insync,omitempty"`
-	// Damaged contains at most 1000 replicas, only of the broker that answers.
-	Damaged []DamagedReplica `json:"damaged,omitempty"`
-	// Problems are those of all brokers that the answering one reaches.
-	Problems []Problem `json:"problems,omitempty"`
-	// Notes are findings of the answering broker that need no action yet.
-	Notes []Problem `json:"notes,omitempty"`
-	// Moving counts the partitions with a pending move.
-	Moving int `json:"moving,omitempty"`
-}
+// Cluster describes the brokers that share topics, as one of them sees it.
+type Cluster = answer.Cluster
 
 // Problem is something on one broker that needs an operator, such as a frozen disk or a log without a topic.
 type Problem = answer.Problem
@@ -68,35 +40,12 @@ type DamagedReplica = answer.DamagedReplica
 type PartitionReplicas = answer.PartitionReplicas
 
 // ClusterBroker is a broker of a Cluster. Host and Port are its address for clients; Port is 0 if it is not known.
-//
-// It is no alias of answer.ClusterBroker, whose JSON has the keys in another order.
-type ClusterBroker struct {
-	Broker
-	State       string `json:"state"`                // "running" or "down"
-	Reason      string `json:"reason,omitempty"`     // why the broker is down
-	Registered  bool   `json:"registered,omitempty"` // it is down for the answering broker, but runs according to the metadata
-	Partitions  int    `json:"partitions"`           // number of partitions that the broker leads
-	Replicas    int    `json:"replicas,omitempty"`   // number of partitions that it leads or follows; 0 without a cluster
-	Incarnation int64  `json:"incarnation,omitempty"`
-	HTTP        string `json:"http,omitempty"`    // HOST:PORT
-	Version     string `json:"version,omitempty"` // of the server; empty if the broker is down for long
-	Rack        string `json:"rack,omitempty"`
-	Draining    bool   `json:"draining,omitempty"`
-	Full        bool   `json:"full,omitempty"`       // its disk is nearly full, so it gets no replicas
-	SlowDisk    bool   `json:"slow_disk,omitempty"`  // the cluster avoids its disk, which is much slower than the others
-	Voter       string `json:"voter,omitempty"`      // "running", "joining" or "down" if the broker stores the metadata
-	Kafka       string `json:"kafka,omitempty"`      // HOST:PORT for Kafka's clients
-	KafkaMore   string `json:"kafka_more,omitempty"` // the same for the ports after the first, joined by commas
-	WebSocket   string `json:"websocket,omitempty"`  // HOST:PORT for such clients
-
-	FollowerFetch bool `json:"follower_fetch,omitempty"` // it has the option kafka.follower_fetch
-}
+type ClusterBroker = answer.ClusterBroker
 
 // OfflinePartition is a partition that cannot be used now.
 type OfflinePartition = answer.OfflinePartition
 
-// ClusterInfo describes the cluster as the connected broker sees it. It returns ErrNotSupported for a server of an
-// earlier version.
+// ClusterInfo describes the cluster as the connected broker sees it.
 func (c *Client) ClusterInfo(ctx context.Context) (*Cluster, error) {
 	info := new(Cluster)
 	if err := c.callJSON(ctx, "CLUSTER INFO", info); err != nil {
@@ -107,7 +56,7 @@ func (c *Client) ClusterInfo(ctx context.Context) (*Cluster, error) {
 
 // Election is the result of ElectUnclean, in the protocol's JSON.
 //
-// It is no alias of answer.Election, whose JSON has the keys in another order.
+// It is no alias of answer.Election, which has another type for Epoch and another name for LostRecords.
 type Election struct {
 	Topic     string      `json:"topic"`
 	Partition PartitionID `json:"partition"`
@@ -169,7 +118,7 @@ type Connections struct {
 
 // Connection describes the connection of a client.
 //
-// It is no alias of answer.Connection, whose JSON has the keys in another order.
+// It is no alias of answer.Connection, whose fields have other types.
 type Connection struct {
 	Broker        int32     `json:"broker"`
 	ID            uint64    `json:"id"`

@@ -31,11 +31,11 @@ func ask[A any](ctx context.Context, source Source, r request.Answered[A]) (*A, 
 	if err != nil {
 		return nil, err
 	}
-	return Convert[A](result)
+	return convert[A](result)
 }
 
-// Convert copies a value into a type of package answer that has the same keys in JSON.
-func Convert[A any](value any) (*A, error) {
+// convert copies a value into a type of package answer that has the same keys in JSON.
+func convert[A any](value any) (*A, error) {
 	text, err := json.Marshal(value)
 	if err != nil {
 		return nil, err

@@ -7,7 +7,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// Cluster describes all brokers, and the partitions that cannot be used.
+// Cluster describes all brokers, and the partitions that cannot be used. Each list of partitions has at most 1000 entries.
 type Cluster struct {
 	ID         string `json:"cluster"`
 	Controller *int32 `json:"controller"` // null: none is known
@@ -28,7 +28,7 @@ type Cluster struct {
 	Damaged         []DamagedReplica    `json:"damaged,omitempty"`  // of this broker only
 	Problems        []Problem           `json:"problems,omitempty"` // of all brokers that answer
 	Moving          int                 `json:"moving,omitempty"`   // partitions with a pending move
-	Counts          ReplicaCounts       `json:"-"`
+	Counts          ReplicaCounts       `json:"-"`                  // set only inside the server
 }
 
 // ReplicaCounts counts the partitions that lack replicas, without the limit of the lists.

@@ -42,11 +42,12 @@ type Bridges struct {
 // Bridge describes a bridge to another messaging system.
 type Bridge struct {
 	Name  string       `json:"name"`
-	NATS  string       `json:"nats"`
-	State string       `json:"state"`
-	Error string       `json:"error,omitempty"`
-	Flows []BridgeFlow `json:"flows"`
+	NATS  string       `json:"nats"`            // addresses of the NATS servers
+	State string       `json:"state"`           // "running", "waiting", "standby", "starting" or "stopped"
+	Error string       `json:"error,omitempty"` // why the bridge waits
+	Flows []BridgeFlow `json:"flows"`           // imports and exports, in the order of the configuration
 
+	// DeadLetter is the topic for the messages that the bridge gives up. The first such message creates it.
 	DeadLetter string `json:"dead_letter"`
 }
 

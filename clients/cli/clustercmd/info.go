@@ -8,7 +8,6 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/internal/remote"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/doctor"
 	"github.com/trunkline-mq/trunkline/internal/words"
@@ -28,7 +27,7 @@ func (s *commands) info(ctx context.Context, c *trunkline.Client, _ []string) er
 	if info.Level == 0 && len(info.Brokers) == 1 { // it does not repeat what its greeting says
 		info.Brokers[0].Version = c.Info().Trunkline.Version
 	}
-	_, err = fmt.Fprint(s.Out, describe(remote.Answer[answer.Cluster](info)))
+	_, err = fmt.Fprint(s.Out, describe(info))
 	return err
 }
 

@@ -175,8 +175,7 @@ var layers = map[string][]string{
 	"clients/cli/backupcmd":        {"protocol", "clients/go", "clients/cli/platform", "clients/cli/internal/shell"},
 	"clients/cli/bridgecmd":        {"protocol", "clients/go", "clients/cli/internal/shell"},
 	"clients/cli/clustercmd": {
-		"protocol", "clients/go", "clients/cli/platform", "clients/cli/target",
-		"clients/cli/internal/remote", "clients/cli/internal/shell",
+		"protocol", "clients/go", "clients/cli/platform", "clients/cli/target", "clients/cli/internal/shell",
 	},
 	"clients/cli/clitest":         {"protocol", "clients/go", "clients/cli"},
 	"clients/cli/internal/remote": {"protocol", "clients/go"},

@@ -44,7 +44,7 @@ func send(ctx context.Context, c *trunkline.Client, r request.Admin) (any, error
 		return answer.Plugins{Plugins: plugins}, err
 	case request.ListBridges:
 		bridges, err := c.Bridges(ctx)
-		return map[string]any{"bridges": bridges}, err
+		return answer.Bridges{Bridges: bridges}, err
 	case request.ListMirrors:
 		mirrors, err := c.Mirrors(ctx)
 		return answer.Mirrors{Mirrors: mirrors}, err
@@ -101,13 +101,4 @@ func (o otherBroker) Ask(ctx context.Context, r request.Admin) (any, error) {
 	}
 	defer c.Close()
 	return Broker{Client: c}.Ask(ctx, r)
-}
-
-// Answer converts a result of the client to its counterpart in package answer. It panics if A is not that type.
-func Answer[A any](result any) *A {
-	converted, err := doctor.Convert[A](result)
-	if err != nil {
-		panic(err)
-	}
-	return converted
 }
