@@ -46,8 +46,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
-// Version is the version of this client, which it sends to the server.
-const Version = "0.1.0"
+// Version is the version of this client, which it sends to the server. It is the number of the Trunkline release.
+const Version = "0.8.0"
 
 // ProtocolVersion is the version of the line protocol that this client uses.
 const ProtocolVersion = 1

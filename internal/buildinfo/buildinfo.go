@@ -14,6 +14,9 @@ import (
 //go:embed VERSION
 var number string
 
+// Number returns the number in the file VERSION, such as 1.2.3.
+func Number() string { return strings.TrimSpace(number) }
+
 // Version returns the version that the linker has set, or else the tag that was built or installed.
 // Otherwise it returns the number in the file VERSION, followed by the commit if Go has recorded it: 1.2.3+822e956abcde.
 func Version(linked string) string {
@@ -56,7 +59,7 @@ func version(linked string, info *debug.BuildInfo) string {
 	if installed := module(info); installed != "" && !pseudo.MatchString(installed) {
 		return strings.TrimPrefix(installed, "v") // as in the file VERSION
 	}
-	text := strings.TrimSpace(number)
+	text := Number()
 	rev, changed := commit(info)
 	if rev != "" {
 		text += "+" + rev

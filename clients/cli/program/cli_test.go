@@ -20,7 +20,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-const hello = scripted.Hello
+var hello = scripted.Hello
 
 // named is hello as the command line says it.
 var named = strings.Replace(hello, `"protocol":1,"echo"`, `"name":"trunkline-cli","protocol":1,"echo"`, 1)

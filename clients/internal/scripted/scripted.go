@@ -10,15 +10,17 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/buildinfo"
 )
 
 // patience bounds how long a script waits for a client, so that a test fails and does not hang.
 const patience = time.Minute
 
 // Hello is the handshake with the Go client, by a server that takes payloads of 100 bytes.
-const Hello = `
+var Hello = `
 < INFO {"server_id":"S1","version":"2.12.0","proto":1,"headers":true,"max_payload":100,"trunkline":{"version":"0.1.0","protocol":1,"broker":1,"cluster":"c"}}
-> CONNECT {"verbose":true,"pedantic":false,"lang":"trunkline-go","version":"0.1.0","protocol":1,"echo":true,"headers":true,"timestamps":true,"addresses":true}
+> CONNECT {"verbose":true,"pedantic":false,"lang":"trunkline-go","version":"` + buildinfo.Number() + `","protocol":1,"echo":true,"headers":true,"timestamps":true,"addresses":true}
 < +OK
 `
 
