@@ -12,7 +12,6 @@ import (
 	"syscall"
 
 	"github.com/trunkline-mq/trunkline/plugins/sdk"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
@@ -21,7 +20,7 @@ func (f *pluginFlags) readTarget() error {
 	if f.config != "" && !strings.HasPrefix(strings.TrimSpace(f.config), "{") {
 		return errors.New("--config is written into the file, so it must be a JSON object")
 	}
-	if isShipped(f.kind, f.name) && !pluginpool.YieldsName(f.kind, f.name) {
+	if isShipped(f.kind, f.name) {
 		return fmt.Errorf("the server includes %s/%s, and would not start with another of that name; choose another name", f.kind, f.name)
 	}
 	plugins, err := config.ReadPlugins(f.target)

@@ -36,12 +36,6 @@ const (
 // defaultMetadata is the metadata plugin if the configuration names no other.
 const defaultMetadata = "embedded"
 
-// YieldsName reports whether released versions left the name of a shipped plugin to third parties. A third party's
-// plugin with that name takes precedence.
-func YieldsName(kind, name string) bool {
-	return kind == KindMetadata && (name == "etcd" || name == "quorum")
-}
-
 func (p *Pool) metadataName() string { return cmp.Or(p.opt.Metadata.Name, defaultMetadata) }
 
 // Metadata waits for the metadata store until ctx ends.

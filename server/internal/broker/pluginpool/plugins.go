@@ -141,7 +141,7 @@ func (p *Pool) Digest(config []byte) string {
 func (p *Pool) names(kind string) []string {
 	names := append(Shipped(kind), p.thirdParty.names(kind)...)
 	slices.Sort(names)
-	return slices.Compact(names) // see YieldsName
+	return names
 }
 
 // known returns an error for the name of a plugin that does not exist.

@@ -63,7 +63,7 @@ func (t *thirdParty) refresh() error {
 	}
 	for kind, named := range now.Named {
 		for name := range named {
-			if slices.Contains(Shipped(kind), name) && !YieldsName(kind, name) {
+			if slices.Contains(Shipped(kind), name) {
 				return fmt.Errorf("plugins.%s.%s: the server ships a plugin of that name; choose another name for yours", kind, name)
 			}
 		}

@@ -135,11 +135,12 @@ func TestClusterRunsOnAThirdPartysFile(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	program, err := os.ReadFile(file)
-	if err = errors.Join(err, os.Link(file, filepath.Join(dir, "trunkline-plugin-metadata-etcd"))); err != nil {
+	if err != nil {
 		t.Fatal(err)
 	}
 	var brokers []*harness.Server
-	for i, name := range []string{"other", "other", "etcd"} { // the last one takes the place of the included plugin
+	const name = "other"
+	for i := range 3 {
 		config := filepath.Join(dir, fmt.Sprint(i, ".yaml"))
 		text := fmt.Sprintf("metadata: %s\ncluster: {session: 10s}\nplugins: {dir: %q, metadata: {%[1]s: "+
 			"{sha256: \"%[3]x\", config: {name: %[1]s, servers: [%[4]q], prefix: /p, session: 10000000000}}}}",
