@@ -121,7 +121,7 @@ type Restored struct {
 	Topics []string `json:"topics"`
 	// Kept has the kept copies of deleted topics that the import wrote to. It must not complete them.
 	Kept []string `json:"kept,omitempty"`
-	// Digests reports that the server stores Export.Digests.
+	// Digests reports that the server stores Export.Digests. It is always true, and only bridges of release 0.7.0 read it.
 	Digests bool `json:"digests,omitempty"`
 	// Inactive says why no bridge may run in this cluster now. It is empty in a primary.
 	Inactive string `json:"inactive,omitempty"`

@@ -433,9 +433,6 @@ func (s *exportSession) watchLag(ctx context.Context) {
 	tick := time.NewTicker(lagPause)
 	defer tick.Stop()
 	for {
-		if !s.states.digests && s.states.hasChanged(ctx) {
-			s.fail(errChanged)
-		}
 		lag, err := s.lag(ctx)
 		if err == nil {
 			s.flow.lag.Store(lag)

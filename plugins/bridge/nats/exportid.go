@@ -22,14 +22,14 @@ const idBytes = 8
 type exported struct {
 	// prefix begins its message ids. It contains the topic's id, because another topic of that name has the same offsets.
 	prefix       string
-	state        *bridging.Export // nil: the server keeps none
+	state        *bridging.Export // never nil
 	aliases      []string         // of the bridge in the topic's records
 	hasSchedules bool             // see isSchedule
 }
 
 // isEarly reports whether an earlier version of the bridge may have imported or exported a record.
 func (t *exported) isEarly(r *trunkline.Record) bool {
-	return t.state == nil || int(r.Partition) < len(t.state.Ends) && r.Offset < t.state.Ends[r.Partition]
+	return int(r.Partition) < len(t.state.Ends) && r.Offset < t.state.Ends[r.Partition]
 }
 
 // idTag returns the part of a message id by which earlier versions distinguish the exports of one bridge.
@@ -44,13 +44,13 @@ func idTag(out *bridge.Export, earlier []bridge.Export) string {
 
 // mayBePublished reports whether an earlier version may have published a record before the state was stored.
 func (t *exported) mayBePublished(r *trunkline.Record) bool {
-	return t.state != nil && r.Offset < t.state.EarlierEnd && t.isEarly(r)
+	return r.Offset < t.state.EarlierEnd && t.isEarly(r)
 }
 
 // idOf returns the message id of a record. It names the export, because a stream that gets the record from two exports
 // would drop the second message. A record that an earlier version may have published keeps the id from then.
 func (s *exportSession) idOf(t *exported, r *trunkline.Record) string {
-	return s.formatID(t, r, t.state == nil || t.mayBePublished(r))
+	return s.formatID(t, r, t.mayBePublished(r))
 }
 
 func (s *exportSession) formatID(t *exported, r *trunkline.Record, earlier bool) string {
@@ -88,7 +88,7 @@ func digestOf(r *trunkline.Record) uint64 {
 func (s *exportSession) prepareTopics(ctx context.Context) (err error) {
 	group := s.bridge.config.GroupName(s.out)
 	s.states, _, err = s.bridge.openStates(ctx, s.client, bridge.DirectionExport, group)
-	if err != nil || !s.states.offered {
+	if err != nil {
 		return err
 	}
 	var committed struct {
@@ -128,17 +128,14 @@ func (s *exportSession) ensureState(ctx context.Context, topic string, earlierEn
 	if state.Mirror != "" { // the source may export the same records
 		return state, fmt.Errorf("topic %s is not exported while it is the read-only copy of mirror %s", topic, state.Mirror)
 	}
-	isComplete := state.Export != nil && (state.Export.Digests != nil || !s.states.digests)
+	isComplete := state.Export != nil && state.Export.Digests != nil
 	if err != nil || isComplete {
 		return state, err
 	}
 	if len(state.Clusters) > 0 { // a restored topic has another id
 		earlierEnd = 0
 	}
-	next := &bridging.Export{EarlierEnd: earlierEnd}
-	if s.states.digests {
-		next.Digests = new(bridging.Digests)
-	}
+	next := &bridging.Export{EarlierEnd: earlierEnd, Digests: new(bridging.Digests)}
 	return s.states.store(ctx, topic, &state, bridging.Flow{Export: next})
 }
 
@@ -162,14 +159,11 @@ func (s *exportSession) topic(ctx context.Context, name string) (*exported, erro
 	if id == "" {
 		return nil, errReplaced(name)
 	}
-	var state bridging.State
-	if s.states.offered {
-		state, err = s.ensureState(ctx, name, 0)
-	}
+	state, err := s.ensureState(ctx, name, 0)
 	if err != nil {
 		return nil, err
 	}
-	if state.Export != nil && state.Export.Origin != "" {
+	if state.Export.Origin != "" {
 		id = state.Export.Origin
 	}
 	t.prefix = name + "-" + id[:min(len(id), idBytes)]
@@ -182,7 +176,7 @@ func (s *exportSession) topic(ctx context.Context, name string) (*exported, erro
 // isSchedule reports whether a record is a schedule. Only its due messages are exported, which are records of their own.
 func (s *exportSession) isSchedule(ctx context.Context, t *exported, r *trunkline.Record) (bool, error) {
 	isStamped := headerOf(r, "Nats-Schedule-Author") != ""
-	if !isStamped || !s.states.offered || headerOf(r, "Nats-Schedule") == "" {
+	if !isStamped || headerOf(r, "Nats-Schedule") == "" {
 		return false, nil
 	}
 	if t.hasSchedules {

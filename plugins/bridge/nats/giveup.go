@@ -27,9 +27,6 @@ const (
 
 func (s *streamSession) openFence(ctx context.Context, m *source) (*letterFence, error) {
 	f := &letterFence{unsure: s.past.last}
-	if !s.states.offered {
-		return f, nil
-	}
 	_, err := s.dead.open(ctx)
 	if err == nil {
 		f.parts, err = s.loadLetters(ctx, partsFlow, m)
@@ -147,9 +144,6 @@ func (s *streamSession) writeLetter(ctx context.Context, m *source, parts []*tru
 
 // advanceFence gives a batch of a message's letter the next position. The session must end unless the batch is stored.
 func (s *streamSession) advanceFence(ctx context.Context, b record.Batch, m *source, isLast bool) (err error) {
-	if !s.states.offered {
-		return nil
-	}
 	state, suffix := &s.fence.ends, endsFlow
 	at := stamp{m.sequence, m.time.UnixMilli()}
 	if !isLast || m.sequence <= s.fence.done {

@@ -82,7 +82,7 @@ func (g *roleGuard) watch(ctx context.Context) error {
 	return nil
 }
 
-// ask returns the zero value with an error, and for a server that has no roles.
+// ask requests the role of the cluster. It returns the zero value with an error.
 func (g *roleGuard) ask(ctx context.Context, timeout time.Duration) (_ bridging.Restored, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -92,7 +92,7 @@ func (g *roleGuard) ask(ctx context.Context, timeout time.Duration) (_ bridging.
 		}
 	}
 	role, err := (&states{client: g.client, name: g.bridge.config.Name}).restored(ctx)
-	if err != nil && !lacksStates(err) {
+	if err != nil {
 		g.disconnect()
 		return bridging.Restored{}, fmt.Errorf("ask whether the cluster is a primary: %w", err)
 	}

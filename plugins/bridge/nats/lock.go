@@ -102,9 +102,6 @@ func (l *lock) isNeeded(ctx context.Context, client *trunkline.Client) (bool, er
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	info, err := client.ClusterInfo(ctx)
-	if errors.Is(err, trunkline.ErrNotSupported) { // a server of a version without clusters
-		return false, nil
-	}
 	return err == nil && info.Level > 0, err
 }
 

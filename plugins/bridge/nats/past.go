@@ -21,7 +21,7 @@ const (
 )
 
 // past finds messages in the records of a topic where no position covers them: dead letters, and messages that were
-// stored by an earlier version, below level 7, or before a change of the partitions.
+// stored by an earlier version, or before a change of the partitions.
 type past struct {
 	client  *trunkline.Client
 	stream  string

@@ -61,9 +61,7 @@ func (s *streamSession) destination(ctx context.Context, topic string, to *targe
 	d := &destination{topic: topic, plan: evaluator, appendTime: to.appendTime, aliases: []string{s.records.self}}
 	d.Unsure = s.past.last
 	d.state.Positions = make([]sequence.Position, to.plan.Partitions)
-	if s.states.offered {
-		err = s.loadPositions(ctx, d, to)
-	}
+	err = s.loadPositions(ctx, d, to)
 	if err == nil {
 		d.inherited, err = s.inherited(ctx, &d.state, d.oldest())
 	}

@@ -143,7 +143,7 @@ func (s *streamSession) reportGap(ctx context.Context, g gap, floor uint64) {
 // dropFormerConsumer deletes the consumer of a work queue that the bridge had at the cluster of a backup, unless it is in
 // use. A work queue allows no second one, and keeps its open messages.
 func (s *streamSession) dropFormerConsumer(ctx context.Context, topics []string) error {
-	if !s.isWorkQueue() || !s.states.offered || len(topics) == 0 {
+	if !s.isWorkQueue() || len(topics) == 0 {
 		return nil
 	}
 	state, err := s.states.load(ctx, topics[0])

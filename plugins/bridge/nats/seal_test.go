@@ -64,7 +64,6 @@ func TestExportKeepsTheIDsThatAnEarlierVersionMayHaveUsed(t *testing.T) {
 		state *bridging.Export
 		want  string
 	}{
-		{"below level 7", nil, "t-ab/0@4"},
 		{"before the upgrade", &bridging.Export{Ends: []trunkline.Offset{5}, EarlierEnd: 9}, "t-ab/0@4"},
 		{"never in flight", &bridging.Export{Ends: []trunkline.Offset{5}, EarlierEnd: 4}, "t-ab-house-1/0@4"},
 		{"after the upgrade", &bridging.Export{Ends: []trunkline.Offset{4}, EarlierEnd: 9}, "t-ab-house-1/0@4"},

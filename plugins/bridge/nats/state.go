@@ -10,7 +10,6 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // errChanged ends a session because the next one will work in another way. It is no failure.
@@ -18,11 +17,9 @@ var errChanged = errors.New("the state of the import or export has changed")
 
 // states reads and stores what topics keep for one flow. It is immutable.
 type states struct {
-	client  *trunkline.Client
-	name    string   // of the flow
-	offered bool     // the server keeps such state; false below level 7
-	digests bool     // see bridging.Restored
-	kept    []string // see bridging.Restored
+	client *trunkline.Client
+	name   string   // of the flow
+	kept   []string // see bridging.Restored
 }
 
 // openStates also returns the topics that the flow has to complete after a restore.
@@ -30,18 +27,8 @@ func (b *Bridge) openStates(ctx context.Context, c *trunkline.Client, identity .
 	sum := sha256.Sum256([]byte(strings.Join(identity, "\n")))
 	s := &states{client: c, name: fmt.Sprintf("%s-%x", b.config.Name, sum[:8])}
 	list, err := s.restored(ctx)
-	if lacksStates(err) {
-		return s, nil, nil
-	}
-	s.offered = true
-	s.digests = list.Digests
 	s.kept = list.Kept
 	return s, list.Topics, err
-}
-
-// lacksStates reports whether an error of restored comes from a server below level 7.
-func lacksStates(err error) bool {
-	return errors.Is(err, trunkline.ErrNotSupported) || errors.Is(err, errcode.Of(errcode.BadArgs))
 }
 
 func (s *states) restored(ctx context.Context) (bridging.Restored, error) {
@@ -52,10 +39,10 @@ func (s *states) restored(ctx context.Context) (bridging.Restored, error) {
 	return list, err
 }
 
-// hasChanged reports whether a topic was restored, or the cluster has reached a level that changes the state.
-func (s *states) hasChanged(ctx context.Context) bool {
+// hasRestored reports whether a topic was restored.
+func (s *states) hasRestored(ctx context.Context) bool {
 	list, err := s.restored(ctx)
-	return err == nil && (len(list.Topics) > 0 || !s.offered || list.Digests && !s.digests)
+	return err == nil && len(list.Topics) > 0
 }
 
 func (s *states) load(ctx context.Context, topic string) (state bridging.State, err error) {

@@ -41,8 +41,6 @@ type streamImport struct {
 	lock    *lock
 	// firstStart is the time of the first start of an import with start: latest; zero: not known.
 	firstStart time.Time
-	// countsAdded passes writer.countsAdded to the next session, which then gives that message up.
-	countsAdded bool
 }
 
 // delivered is a message in flight.
@@ -104,7 +102,6 @@ func (s *streamImport) session(parent context.Context) error {
 	}
 	defer func() { _ = run.client.Close() }() // the outcome of each record was reported
 	run.writer = newWriter(run.client, run.ring)
-	defer func() { s.countsAdded = run.writer.countsAdded.Load() }()
 	writing, stop := context.WithCancel(context.Background()) // it outlasts ctx, for the records in flight
 	defer stop()
 	var task sync.WaitGroup
@@ -129,7 +126,6 @@ func (s *streamSession) copy(ctx context.Context) error {
 	if s.targets, err = openTargets(ctx, s.client, s.records.fixed); err != nil {
 		return err
 	}
-	s.targets.countsAdded = s.countsAdded
 	s.destinations = make(map[string]*destination)
 	var restored []string
 	s.states, restored, err = s.bridge.openStates(ctx, s.client, bridge.DirectionImport, s.in.From(), s.in.Consumer)
@@ -186,7 +182,7 @@ func (s *streamSession) acknowledge(ctx context.Context) error {
 			if idle {
 				delivered = s.inspect(ctx)
 			}
-			if s.states.hasChanged(ctx) {
+			if s.states.hasRestored(ctx) {
 				return errChanged
 			}
 			idle = true

@@ -110,8 +110,6 @@ func (t *target) size(m *trunkline.Message) int {
 type targets struct {
 	client *trunkline.Client
 	known  map[string]*target
-	// countsAdded is set for a server of release 0.6.0 or earlier, whose limits include the headers of the bridge.
-	countsAdded bool
 }
 
 // openTargets opens the topic fixed, unless it is empty because the topics depend on the messages.
@@ -140,7 +138,7 @@ func (t *targets) admit(ctx context.Context, topic string, m *trunkline.Message)
 		}
 		t.known[topic] = to
 		n := to.size(m)
-		fitsAlone := !t.countsAdded && n <= to.bytesMax+recordsize.BatchExtraMax && recordsize.Imported(toRecord(m)) <= to.bytesMax
+		fitsAlone := n <= to.bytesMax+recordsize.BatchExtraMax && recordsize.Imported(toRecord(m)) <= to.bytesMax
 		if n > to.bytesMax && !fitsAlone {
 			return to, permanentError{fmt.Errorf("it has %d bytes as a record, and topic %s allows %d (message.bytes, limits.payload)", n, topic, to.bytesMax)}
 		}

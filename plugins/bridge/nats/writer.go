@@ -2,7 +2,6 @@ package nats
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -37,9 +36,8 @@ type writer struct {
 	work   chan struct{} // one slot; wakes run
 	room   chan struct{} // one slot; wakes add and flush
 
-	unwritten   atomic.Int64 // records in both rounds
-	countsAdded atomic.Bool  // the server has refused a record because of the bridge's headers
-	parts       iolock.Mutex // held while a batch is sent in parts, because a connection buffers only one batch
+	unwritten atomic.Int64 // records in both rounds
+	parts     iolock.Mutex // held while a batch is sent in parts, because a connection buffers only one batch
 
 	mu      sync.Mutex
 	pending *round // guarded by mu
@@ -72,7 +70,6 @@ type entry struct {
 type batch struct {
 	records  record.Builder
 	bytes    record.Batch // memory of records
-	bytesMax int          // only a single record can exceed it, because of the bridge's headers
 	slots    []int
 	position sequence.Position // after the batch
 }
@@ -256,7 +253,6 @@ func (w *writer) distribute(records record.Batch, entries []entry) map[lane][]*b
 		}
 		if b == nil || b.records.Size()+record.EncodedBound(&r) > min(e.bytesMax, batchBytesMax) {
 			b = w.newBatch()
-			b.bytesMax = e.bytesMax
 			lanes[to] = append(lanes[to], b)
 		}
 		b.records.Append(&r)
@@ -307,9 +303,6 @@ func (w *writer) writeLane(ctx context.Context, to lane, batches []*batch) error
 			sequence.SetPosition(b.bytes, d.Producer, d.positions[to.partition], b.position)
 		}
 		err := w.send(ctx, request, b.bytes)
-		if len(b.bytes) > b.bytesMax && errors.Is(err, trunkline.ErrTooLarge) {
-			w.countsAdded.Store(true)
-		}
 		if err != nil {
 			return fmt.Errorf("produce to %s/%d: %w", d.topic, to.partition, err)
 		}
