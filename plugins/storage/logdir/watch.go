@@ -222,7 +222,9 @@ func (l *Log) MissingFile() *logio.CorruptError {
 	defer l.mu.Unlock()
 	for _, s := range l.segments {
 		if s.missing {
-			return &logio.CorruptError{Partition: l.part, Segment: s.base, Offset: max(s.base, l.start.offset), Err: errors.New("its file was deleted or shortened")}
+			return &logio.CorruptError{
+				Partition: l.part, Segment: s.base, Offset: max(s.base, l.start.offset), Err: errors.New("its file was deleted or shortened"),
+			}
 		}
 	}
 	return nil
