@@ -82,7 +82,7 @@ type ServerInfo struct {
 		Cluster  string          `json:"cluster"`
 		HTTP     string          `json:"http"` // HOST:PORT of the health endpoints; empty if there are none or the server does not report it
 	} `json:"trunkline"`
-	// MaxPending is the server's limits.pending in bytes, which also limits a transaction. It is 0 for older servers.
+	// MaxPending is the server's limits.pending in bytes, which also limits a transaction.
 	MaxPending int `json:"max_pending,omitempty"`
 }
 

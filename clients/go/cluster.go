@@ -118,7 +118,7 @@ type Connections struct {
 
 // Connection describes the connection of a client.
 //
-// It is no alias of answer.Connection, whose fields have other types.
+// It is no alias of answer.Connection, which has another type for PendingBytes.
 type Connection struct {
 	Broker        int32     `json:"broker"`
 	ID            uint64    `json:"id"`

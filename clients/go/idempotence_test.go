@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/go/tlfake"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -65,7 +64,6 @@ func TestProducerContinuesAfterFaultOfOneBatch(t *testing.T) {
 		}, ErrOutcomeUnknown, "abc"},
 		{"producer has expired", RetryUnknown(false), func(s fake) { s.Fail(errcode.SequenceUnknown, 1) }, nil, "abc"},
 		{"log has lost a batch", RetryIf(func(error) bool { return false }), func(s fake) { s.Fail(errcode.SequenceGap, 1) }, nil, "abc"},
-		{"older server takes over", RetryUnknown(true), func(s fake) { s.Fail(errcode.NotSupported, 1) }, nil, "abc"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			s, c := fakeWithTopic(t)
@@ -82,29 +80,6 @@ func TestProducerContinuesAfterFaultOfOneBatch(t *testing.T) {
 				t.Errorf("the log has %q, want %q", got, row.want)
 			}
 		})
-	}
-}
-
-func TestProducerUsesIdempotenceOnceServerOffersIt(t *testing.T) {
-	s, c := fakeWithTopic(t, WithMetadataAge(time.Millisecond))
-	s.Fail(errcode.NotSupported, 1<<30, line.ProducerID)
-	p := newTestProducer(t, c)
-	copies := func() int {
-		before := len(storedValues(t, c))
-		s.FailAfter(errcode.Timeout, 1)
-		if err := produceValue(t, p, "a"); err != nil {
-			t.Fatal(err)
-		}
-		return len(storedValues(t, c)) - before
-	}
-	if n := copies(); n != 2 {
-		t.Fatalf("an older server has stored %d copies", n)
-	}
-	s.Mend()
-	for ctx := longContext(t); copies() != 1; {
-		if ctx.Err() != nil {
-			t.Fatal("retries are still stored twice")
-		}
 	}
 }
 

@@ -195,9 +195,9 @@ func (l *lostRecords) err() error {
 //
 // A Producer is idempotent: a batch that is sent again is stored once, also after a restart of the server or a change
 // of the leader. A retry can store records twice only in these cases:
-//   - Idempotence is turned off, or the server does not offer it.
+//   - Idempotence is turned off.
 //   - The record is sent singly, because it creates its topic, or because its partitioner is called and the server
-//     does not offer LOCATE.
+//     is tlfake, which has no LOCATE.
 //   - The partition has forgotten the producer between two attempts: after 24 hours, or 9,000 other producers.
 //   - Between two attempts, the batch was deleted from the log, and then the server was restarted.
 //

@@ -53,8 +53,7 @@ func (g *greeter) listProviders(usesTLS bool) error {
 		case line.FrameData:
 			return decode("PROVIDERS", g.frame.Payload, &list.Providers)
 		case line.FrameErr, line.FrameAsyncErr:
-			switch errcode.Code(g.frame.Code) {
-			case errcode.BadVerb, errcode.NotSupported, errcode.NotAuthenticated: // the server does not have the verb
+			if errcode.Code(g.frame.Code) == errcode.NotSupported { // tlfake has no providers
 				return nil
 			}
 			return g.refusal()

@@ -160,8 +160,7 @@ func (c *Client) ProduceBatches(ctx context.Context, address string, batches []b
 	return c.produce(ctx, address, publish.WithoutProducers(batches))
 }
 
-// NewProducerID returns a new id for ProduceNumbered. An error matches ErrNotSupported if the server has no idempotent
-// producers.
+// NewProducerID returns a new id for ProduceNumbered.
 func (c *Client) NewProducerID(ctx context.Context) (int64, error) {
 	a, _, err := c.ask(ctx, "PRODUCERID")
 	if err != nil {

@@ -85,8 +85,8 @@ const transactionBytesMax = 256 << 20
 // never part of a transaction, and concurrent transactions have separate connections.
 //
 // The result is nil if the transaction is committed, and an *UnknownOutcomeError if it may be. After any other error
-// nothing is stored. If that matches ErrTransactionAborted, another attempt can succeed. Servers without transactions
-// and tlfake cause ErrNotSupported.
+// nothing is stored. If that matches ErrTransactionAborted, another attempt can succeed. With tlfake, the error matches
+// ErrNotSupported.
 //
 // After any error, drop the records of Tx.Positions and Tx.Ack, and continue to read. Their consumers deliver them again
 // unless the transaction is committed, also after an unknown outcome. So each record has its effect exactly once.

@@ -155,9 +155,6 @@ func (x *exchange) begin(ctx context.Context) error {
 	}
 	x.abort()
 	x.private.forget() // this BEGIN could still fence a later one
-	if fault.HasCode(err, errcode.BadVerb) {
-		return fmt.Errorf("%w: transactions need a newer version of the server", ErrNotSupported)
-	}
 	return err
 }
 

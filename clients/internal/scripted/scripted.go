@@ -20,7 +20,8 @@ const patience = time.Minute
 // Hello is the handshake with the Go client, by a server that takes payloads of 100 bytes.
 var Hello = `
 < INFO {"server_id":"S1","version":"2.12.0","proto":1,"headers":true,"max_payload":100,"trunkline":{"version":"0.1.0","protocol":1,"broker":1,"cluster":"c"}}
-> CONNECT {"verbose":true,"pedantic":false,"lang":"trunkline-go","version":"` + buildinfo.Number() + `","protocol":1,"echo":true,"headers":true,"timestamps":true,"addresses":true}
+> CONNECT {"verbose":true,"pedantic":false,"lang":"trunkline-go","version":"` + buildinfo.Number() +
+	`","protocol":1,"echo":true,"headers":true,"timestamps":true,"addresses":true}
 < +OK
 `
 

@@ -13,7 +13,7 @@ const sessionItemsMax = 1 << 14
 type session struct {
 	kept        map[key]keptPartition
 	requests    int  // so far
-	isConfirmed bool // earlier servers ignore the request for a session
+	isConfirmed bool // the server has opened the session, which tlfake never does
 }
 
 type keptPartition struct {

@@ -27,7 +27,7 @@ func TestSessionNamesOnlyChanges(t *testing.T) {
 		}
 	}
 	want("first", all, "open 33 []")
-	want("at an earlier server", all, "open 33 []")
+	want("not confirmed", all, "open 33 []")
 	s.isConfirmed = true
 	want("unchanged", all, "continue 0 []")
 	all[5].from++

@@ -115,8 +115,7 @@ func (q *queue) follow(inFlight []*delivery) *batch {
 		}
 	case len(inFlight) < unplacedBatchesMax && size < unplacedBytesMax &&
 		records < unplacedRecordsMax && !q.topic.isMissing() && !q.topic.producer.locator.isOffered():
-		// The first record creates a missing topic. Later ones wait for the topic's plan. The servers may also have been
-		// updated meanwhile.
+		// The first record creates a missing topic. Later ones wait for the topic's plan.
 		b, _ := q.dequeue()
 		return b
 	}

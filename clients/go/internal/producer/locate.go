@@ -21,8 +21,8 @@ import (
 // those of batches wait for a disk.
 type locator struct {
 	session *link.Session
-	offers  atomic.Pointer[link.Link] // its server knows LOCATE
-	retryAt atomic.Int64              // in Unix nanoseconds; until then the servers count as earlier versions
+	last    atomic.Pointer[link.Link] // link of the latest request
+	retryAt atomic.Int64              // Unix time in nanoseconds until which records are sent singly, after errNoLocate
 }
 
 func (l *locator) isOffered() bool { return time.Now().UnixNano() >= l.retryAt.Load() }
@@ -34,7 +34,7 @@ const (
 	outdatedMax = 3
 )
 
-// errNoLocate means that the server does not know LOCATE.
+// errNoLocate means that the server does not support LOCATE, which is true of tlfake.
 var errNoLocate = errors.New("the server cannot locate keys")
 
 // located is the answer to LOCATE.
@@ -67,7 +67,7 @@ func (q *queue) locate(ctx context.Context, b *batch) bool {
 		case err == nil, fault.HasCode(err, errcode.UnknownTopic):
 			t.startReplan()
 			if q.outdated++; q.outdated > outdatedMax { // the broker lags behind the one that has sent the plan
-				p.leaveLocator(p.locator.offers.Load())
+				p.leaveLocator(p.locator.last.Load())
 				_ = p.link.Backoff.Wait(ctx, q.outdated-outdatedMax)
 			}
 			q.park(b)
@@ -143,22 +143,13 @@ func (p *Producer) locate(ctx context.Context, topic string, keys []byte, try in
 		ctx, cancel = context.WithTimeout(ctx, time.Duration(try)*locateTime)
 		defer cancel()
 	}
-	ask := func(keys []byte) (link.Answer, error) {
-		return l.CallBody(ctx, "LOCATE "+topic+" "+strconv.Itoa(len(keys)), keys)
-	}
-	var a link.Answer
-	if p.locator.offers.Load() != l { // an earlier version would take keys for commands, and ignores an empty line
-		_, err = ask([]byte{})
-	}
-	if err == nil {
-		p.locator.offers.Store(l)
-		a, err = ask(keys)
-	}
+	p.locator.last.Store(l)
+	a, err := l.CallBody(ctx, "LOCATE "+topic+" "+strconv.Itoa(len(keys)), keys)
 	if fault.HasCode(err, errcode.PartitionerUnavailable) || errors.Is(err, context.DeadlineExceeded) {
 		p.leaveLocator(l)
 	}
 	switch {
-	case fault.HasCode(err, errcode.BadVerb) || fault.HasCode(err, errcode.NotSupported):
+	case fault.HasCode(err, errcode.NotSupported):
 		return found, errNoLocate
 	case err != nil && !fault.IsServer(err): // not wrapped, because an unknown outcome of this request is not one of a record
 		return found, p.link.Errors.Link(false, fmt.Errorf("request the partitions of keys: %s", err.Error()))

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
@@ -12,12 +11,7 @@ import (
 )
 
 // identity is the result of PRODUCERID. It is immutable.
-type identity struct {
-	id      int64     // -1: the server offers no idempotence
-	retryAt time.Time // without an id: when to request one again, because the servers may have been updated
-}
-
-func (i *identity) isValid() bool { return i != nil && (i.id >= 0 || time.Now().Before(i.retryAt)) }
+type identity struct{ id int64 }
 
 // numbering gives sequence numbers to the batches of one partition. No numbers are used twice, so the server never
 // mistakes a batch for another one. After numbers that were not written, the next epoch begins.
@@ -53,7 +47,7 @@ func (q *queue) number(d *delivery) error {
 	if d.ordinal > 0 || !q.topic.producer.opt.Idempotent {
 		return nil
 	}
-	if !n.identity.isValid() {
+	if n.identity == nil {
 		found, err := q.identify(d.ctx)
 		if err != nil {
 			return err
@@ -62,10 +56,6 @@ func (q *queue) number(d *delivery) error {
 	}
 	if d.uses.Load() > 0 { // a link may still write from this memory
 		d.packed = slices.Clone(d.packed)
-	}
-	if n.identity.id < 0 {
-		d.packed.SetProducer(-1, -1, -1)
-		return nil
 	}
 	d.packed.SetProducer(n.identity.id, n.epoch, int32(n.next))
 	n.next = n.next.Add(d.packed.Count())
@@ -77,16 +67,13 @@ func (q *queue) number(d *delivery) error {
 // identify returns the producer's identity. If there is none, it requests one on the queue's link.
 func (q *queue) identify(ctx context.Context) (*identity, error) {
 	p := q.topic.producer
-	old := p.identity.Load()
-	if old.isValid() {
-		return old, nil
+	if known := p.identity.Load(); known != nil {
+		return known, nil
 	}
 	q.completeAcked() // the request may take long
 	answer, err := q.chain.link.Call(ctx, "PRODUCERID", false)
 	found := &identity{}
 	switch {
-	case fault.HasCode(err, errcode.NotSupported) || fault.HasCode(err, errcode.BadVerb):
-		found = p.noIdentity()
 	case fault.IsServer(err) && !fault.IsUnknown(err):
 		return nil, err
 	case err != nil: // not wrapped, because an unknown outcome of this request is not one of the batch
@@ -96,13 +83,8 @@ func (q *queue) identify(ctx context.Context) (*identity, error) {
 			return nil, fault.Violation("PRODUCERID answered with %.80q", answer.Detail)
 		}
 	}
-	p.identity.CompareAndSwap(old, found) // if another queue was faster, the two use different ids
+	p.identity.CompareAndSwap(nil, found) // if another queue was faster, the two use different ids
 	return found, nil
-}
-
-func (p *Producer) noIdentity() *identity {
-	p.link.Log.Debug("the server does not support idempotent producers; retries can store records twice", "component", "producer")
-	return &identity{id: -1, retryAt: time.Now().Add(p.opt.MetadataAge)}
 }
 
 // beginEpoch makes the next batch the first of a new epoch. When that is written, the server refuses delayed requests
@@ -112,13 +94,8 @@ func (q *queue) beginEpoch() {
 		*n = numbering{identity: n.identity, epoch: n.epoch + 1}
 		return
 	}
-	q.replaceIdentity(nil)
-}
-
-// replaceIdentity ends the use of the queue's producer id. With nil, the next batch requests another one.
-func (q *queue) replaceIdentity(with *identity) {
-	q.topic.producer.identity.CompareAndSwap(q.numbering.identity, with)
-	q.numbering = numbering{identity: with}
+	q.topic.producer.identity.CompareAndSwap(q.numbering.identity, nil) // the next batch requests another producer id
+	q.numbering = numbering{}
 }
 
 // abandon notes that a batch is not sent again with its numbers.
@@ -138,12 +115,9 @@ func (n *numbering) allowsNext(oldest *delivery) bool {
 }
 
 // refusalOf returns the code of err if that is about the batch's numbers and not about its records, or else "". An
-// earlier batch has failed, the partition has lost or forgotten it, or an older server has taken over. In each case
-// this attempt has written nothing.
+// earlier batch has failed, or the partition has lost or forgotten it. In each case this attempt has written nothing.
 func (n *numbered) refusalOf(err error) errcode.Code {
 	switch {
-	case n.ordinal > 0 && fault.HasCode(err, errcode.NotSupported):
-		return errcode.NotSupported
 	case n.ordinal > 1 && fault.HasCode(err, errcode.SequenceGap):
 		return errcode.SequenceGap
 	case n.ordinal > 1 && fault.HasCode(err, errcode.SequenceUnknown):
@@ -175,10 +149,6 @@ func (q *queue) renumber(ctx context.Context, failed []*delivery) []*delivery {
 			q.topic.finishDelivery(ctx, q)
 		}
 	}
-	if refusal == errcode.NotSupported {
-		q.replaceIdentity(q.topic.producer.noIdentity())
-	} else {
-		q.beginEpoch()
-	}
+	q.beginEpoch()
 	return again
 }
