@@ -129,7 +129,7 @@ func TestTestTokenSendsLongTokenWithoutShowingIt(t *testing.T) {
 }
 
 func TestProvidersSendsNoCredentials(t *testing.T) {
-	for answer, want := range map[string]int{"DATA 4\n< [{}]": 1, "DATA 2\n< []": 0, "-ERR BAD_VERB 'x'": 0, "-ERR NOT_AUTHENTICATED 'x'": 0} {
+	for answer, want := range map[string]int{"DATA 4\n< [{}]": 1, "DATA 2\n< []": 0, "-ERR NOT_SUPPORTED 'x'": 0} {
 		list, err := Providers(testContext(t), "s3cret@"+scripted.Start(t, infoWith("")+"> PROVIDERS\n< "+answer))
 		if err != nil || len(list.Providers) != want {
 			t.Errorf("%s: %+v, %v", answer, list, err)

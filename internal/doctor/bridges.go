@@ -25,7 +25,7 @@ func (d *Report) bridges(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
 	list, err := ask(ctx, d.source, request.ListBridges{})
-	if d.isForbidden("bridges", err) || isNotSupported(err) { // an older server
+	if d.isForbidden("bridges", err) {
 		return
 	}
 	if err != nil {
@@ -99,7 +99,7 @@ func surveyBridges(ctx context.Context, network Network, own []answer.Bridge, br
 			broker := network.At(net.JoinHostPort(b.Host, strconv.Itoa(b.Port)))
 			if list, err := ask(ctx, broker, request.ListBridges{}); err == nil {
 				lists[i].bridges = list.Bridges
-			} else if !isNotSupported(err) { // an older server has no bridges
+			} else {
 				failures[i] = err
 			}
 		})

@@ -148,7 +148,7 @@ func ExamineCluster(c *answer.Cluster) []Fault {
 	return all
 }
 
-// storeOf names the metadata store that is away. Earlier versions of the server do not name it.
+// storeOf names the metadata store that is away.
 func storeOf(c *answer.Cluster) string { return cmp.Or(c.MetadataStore, "the metadata store") }
 
 // fixDown returns what to do about a broker that is down, from the reason that another broker gives.

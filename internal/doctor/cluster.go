@@ -15,7 +15,7 @@ func (d *Report) cluster(ctx context.Context) *answer.Cluster {
 	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
 	info, err := ask(ctx, d.source, request.ClusterInfo{})
-	if d.isForbidden("cluster", err) || isNotSupported(err) { // an older server
+	if d.isForbidden("cluster", err) {
 		return nil
 	}
 	if err != nil {

@@ -47,9 +47,6 @@ func (d *Report) groups(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 10*Patience)
 	defer cancel()
 	list, err := ask(ctx, d.source, request.ListGroups{})
-	if isNotSupported(err) { // an older server
-		return
-	}
 	if err != nil {
 		d.Fail("groups", fixRetry, "list groups: %v", err)
 		return

@@ -19,7 +19,7 @@ func (d *Report) mirrors(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 3*Patience) // the server may wait for a broker that hangs
 	defer cancel()
 	list, err := ask(ctx, d.source, request.ListMirrors{})
-	if d.isForbidden("mirrors", err) || isNotSupported(err) { // an older server
+	if d.isForbidden("mirrors", err) || isNotSupported(err) {
 		return
 	}
 	if err != nil {

@@ -102,10 +102,10 @@ func TestMirrorAdvisesAStandbyToPromoteOnlyAKeptCopy(t *testing.T) {
 type serverWithoutMirrors struct{}
 
 func (serverWithoutMirrors) Ask(context.Context, request.Admin) (any, error) {
-	return nil, errcode.Of(errcode.BadVerb)
+	return nil, errcode.Of(errcode.NotSupported)
 }
 
-func TestMirrorsAcceptsOlderServer(t *testing.T) {
+func TestMirrorsAcceptsServerWithoutMirrors(t *testing.T) {
 	d := Report{source: serverWithoutMirrors{}}
 	d.mirrors(t.Context())
 	if len(d.findings) > 0 {

@@ -14,9 +14,8 @@ func (d *Report) owners(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 3*Patience)
 	defer cancel()
 	stopped, err := ask(ctx, d.source, request.ListOwned{})
-	isOlderServer := errors.Is(err, errcode.Of(errcode.BadArgs))
 	isForbidden := errors.Is(err, errcode.Of(errcode.NotAllowed)) // the check of the cluster reports the same permission
-	if isOlderServer || isForbidden || d.isUnchecked("owners", "the owners of streams and groups", err) {
+	if isForbidden || d.isUnchecked("owners", "the owners of streams and groups", err) {
 		return
 	}
 	for _, w := range stopped.Owned {

@@ -22,11 +22,7 @@ func (d *Report) plugins(ctx context.Context) {
 		return
 	}
 	if err != nil {
-		fix := fixRetry
-		if isNotSupported(err) {
-			fix = "use a newer server"
-		}
-		d.Warn("plugins", fix, "the server does not list its plugins: list plugins: %v", err)
+		d.Warn("plugins", fixRetry, "the server does not list its plugins: list plugins: %v", err)
 		return
 	}
 	ready := 0

@@ -2,12 +2,10 @@ package doctor
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // providers reports whether each broker can use each identity provider.
@@ -15,9 +13,8 @@ func (d *Report) providers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 3*Patience) // the brokers may wait for a provider that hangs
 	defer cancel()
 	all, err := ask(ctx, d.source, request.CheckProviders{})
-	isOlderServer := isNotSupported(err) || errors.Is(err, errcode.Of(errcode.BadArgs))
 	switch {
-	case isOlderServer || d.isForbidden("providers", err):
+	case isNotSupported(err) || d.isForbidden("providers", err):
 	case err != nil:
 		d.Fail("providers", fixRetry, "check the identity providers: %v", err)
 	default:

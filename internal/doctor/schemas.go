@@ -2,10 +2,8 @@ package doctor
 
 import (
 	"context"
-	"errors"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // schemas reports whether the broker can use its schema registry, if it has one.
@@ -13,9 +11,8 @@ func (d *Report) schemas(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 3*Patience) // the server may wait for a registry that hangs
 	defer cancel()
 	registry, err := ask(ctx, d.source, request.CheckSchemas{})
-	isOlderServer := isNotSupported(err) || errors.Is(err, errcode.Of(errcode.BadArgs))
 	switch {
-	case isOlderServer || d.isForbidden("schemas", err):
+	case isNotSupported(err) || d.isForbidden("schemas", err):
 	case err != nil:
 		d.Fail("schemas", fixRetry, "check the schema registry: %v", err)
 	case registry.Error != "":

@@ -47,8 +47,9 @@ func convert[A any](value any) (*A, error) {
 	return converted, nil
 }
 
+// isNotSupported reports whether the server lacks a request. tlfake lacks many, and their checks are skipped.
 func isNotSupported(err error) bool {
-	return errors.Is(err, errcode.Of(errcode.NotSupported)) || errors.Is(err, errcode.Of(errcode.BadVerb))
+	return errors.Is(err, errcode.Of(errcode.NotSupported))
 }
 
 func isNotFound(err error) bool {

@@ -24,7 +24,7 @@ func (d *Report) transactions(ctx context.Context) {
 	defer cancel()
 	list, err := ask(ctx, d.source, request.ListTransactions{})
 	switch {
-	case isNotSupported(err): // an older server
+	case isNotSupported(err):
 		return
 	case err != nil:
 		d.Fail(check, fixRetry, "list transactions: %v", err)

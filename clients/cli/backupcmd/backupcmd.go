@@ -62,7 +62,8 @@ be restored, so the directory grows until you delete them with --keep.`,
 			"  trunkline backup /mnt/backup/trunkline --keep 7 --verify\n  trunkline backup /mnt/backup/trunkline --list",
 		PreRunE: func(cmd *cobra.Command, args []string) error {
 			if notDirectory.MatchString(args[0]) {
-				return shell.Usage("%q is not a directory of this machine; back up to one, and copy it from there. If it is one, begin its name with ./", args[0])
+				return shell.Usage("%q is not a directory of this machine; back up to one, and copy it from there. "+
+					"If it is one, begin its name with ./", args[0])
 			}
 			if list && cmd.Flags().Changed("keep") {
 				return shell.Usage("--list deletes nothing; leave out --keep")

@@ -156,9 +156,6 @@ func (t *task) ask(ctx context.Context, c *trunkline.Client, request string, pay
 	defer cancel()
 	data, err := c.Command(ctx, request, payload)
 	switch {
-	case errors.Is(err, errcode.Of(errcode.BadVerb)):
-		return fmt.Errorf("the server at %s is too old for backups through the client port; upgrade it, or copy its data directory while it is stopped",
-			c.Address())
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("the server at %s has not answered for %s: %w", c.Address(), t.wait, err)
 	case err != nil || into == nil:

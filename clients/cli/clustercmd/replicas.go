@@ -30,7 +30,7 @@ func describeReplicas(b *strings.Builder, title string, all []trunkline.Partitio
 
 // ReplicaNotes returns what the table of a topic's partitions does not show about their replicas.
 func ReplicaNotes(ctx context.Context, c *trunkline.Client, t *trunkline.Topic) (notes []string) {
-	wanted, _ := strconv.Atoi(fmt.Sprint(t.Settings["replicas"])) // 0 for an earlier server
+	wanted, _ := strconv.Atoi(fmt.Sprint(t.Settings["replicas"])) // 0 if the user may not see the setting
 	if wanted < 2 {
 		return nil
 	}

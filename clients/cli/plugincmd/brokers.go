@@ -31,10 +31,7 @@ func nameOf(p *trunkline.Plugin) string { return p.Kind + "/" + p.Name }
 // members returns the brokers of a cluster in the order of their ids, or none for a server that is alone.
 func members(ctx context.Context, c *trunkline.Client) ([]trunkline.ClusterBroker, error) {
 	info, err := c.ClusterInfo(ctx)
-	if errors.Is(err, trunkline.ErrNotSupported) || err == nil && len(info.Brokers) < 2 {
-		return nil, nil
-	}
-	if err != nil {
+	if err != nil || len(info.Brokers) < 2 {
 		return nil, err
 	}
 	return slices.SortedFunc(slices.Values(info.Brokers), func(a, b trunkline.ClusterBroker) int { return int(a.ID - b.ID) }), nil
@@ -50,12 +47,7 @@ func Survey(ctx context.Context, c *trunkline.Client, of []trunkline.ClusterBrok
 			b.Err = errors.New("it is down")
 			continue
 		}
-		asks.Go(func() {
-			b.Plugins, b.Err = c.PluginsAt(ctx, m.ID)
-			if errors.Is(b.Err, trunkline.ErrNotSupported) || errors.Is(b.Err, trunkline.ErrInvalid) {
-				b.Err = errors.New("it or the connected broker has an earlier version")
-			}
-		})
+		asks.Go(func() { b.Plugins, b.Err = c.PluginsAt(ctx, m.ID) })
 	}
 	asks.Wait()
 	return all

@@ -14,7 +14,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/doctor"
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // runningCommands returns the commands that ask a server about its plugins.
@@ -229,14 +228,11 @@ func (s *commands) reloadAll(ctx context.Context, c *trunkline.Client, name stri
 
 // describeFailure returns the outcome of a reload at one of several brokers.
 func describeFailure(ctx context.Context, err error) string {
-	answer, answered := errors.AsType[*trunkline.ServerError](err)
 	switch {
 	case ctx.Err() != nil:
 		return "interrupted, but may still reload; run the command again"
 	case errors.Is(err, trunkline.ErrNotFound):
 		return "failed; check the name, or install and configure the plugin there"
-	case answered && (answer.Code == errcode.BadArgs || answer.Code == errcode.NotSupported):
-		return "failed; while brokers have an earlier version, reload at each of them with -s"
 	}
 	return "failed"
 }

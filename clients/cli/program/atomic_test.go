@@ -59,11 +59,3 @@ func TestAtomicReportsTheOutcomeThatItHasLookedUp(t *testing.T) {
 		}
 	}
 }
-
-func TestAtomicSendsNoRecordToServerWithoutTransactions(t *testing.T) {
-	server := answerByVerb(t, map[string]string{"BEGIN": "-ERR BAD_VERB 'unknown verb'"})
-	got := runWith(t, t.Context(), strings.NewReader("x"), "pub", "t", "--lines", "--atomic", "-s", server)
-	if got.code != 1 || !strings.Contains(got.err, "newer version") {
-		t.Errorf("%+v", got)
-	}
-}

@@ -69,7 +69,7 @@ func (a *app) clientCommand() *cobra.Command {
 
 func (a *app) printClients(all *trunkline.Connections) error {
 	for _, broker := range all.Unanswered {
-		a.shell.Note("trunkline: warning: the clients of broker %d are missing: it is down, slow, or has an earlier version", broker)
+		a.shell.Note("trunkline: warning: the clients of broker %d are missing: it is down or slow", broker)
 	}
 	if a.shell.JSON {
 		return a.shell.PrintJSON(all)

@@ -150,7 +150,7 @@ func (d *checkup) login(ctx context.Context, c *trunkline.Client) {
 	ctx, cancel := context.WithTimeout(ctx, doctor.Patience)
 	defer cancel()
 	switch u, err := c.UserInfo(ctx, ""); {
-	case !c.Info().AuthRequired && (err != nil || u.Name == ""): // earlier versions do not know the request
+	case !c.Info().AuthRequired && (err != nil || u.Name == ""): // tlfake does not support the request
 		d.Warn("login", "if it should have users, as after the restore of an old backup, add them; see docs/guides/security.md",
 			"the server has no users, so it ignores the credentials and accepts every client")
 	case err != nil:

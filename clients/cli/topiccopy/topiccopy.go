@@ -165,8 +165,7 @@ func (c *Copy) prepare(ctx context.Context, source *trunkline.Topic) (later map[
 	case source.Settings["retention.time"] == nil: // the default could delete records that the source keeps
 		return nil, fmt.Errorf("this user may not see the settings of topic %s; create %s first, or allow describe on the source", source.Name, c.Destination)
 	}
-	_, settable := source.Settings["min.insync"] // an older server shows replicas and refuses it
-	keepReplicas := settable && c.From.Info().Trunkline.Cluster == c.To.Info().Trunkline.Cluster
+	keepReplicas := c.From.Info().Trunkline.Cluster == c.To.Info().Trunkline.Cluster
 	now, later := make(map[string]string), make(map[string]string)
 	for key, value := range source.Settings {
 		text := fmt.Sprint(value)
@@ -204,10 +203,6 @@ func (c *Copy) prepare(ctx context.Context, source *trunkline.Topic) (later map[
 	config := trunkline.TopicConfig{Partitions: len(source.Partitions), Settings: now}
 	if now["cleanup"] == "" { // the source does not show this value, and the destination's default may be to compact
 		now["cleanup"] = "delete"
-		if err := c.To.CreateTopic(ctx, c.Destination, config); !errors.Is(err, trunkline.ErrInvalid) {
-			return later, err
-		}
-		delete(now, "cleanup") // an older server refuses the setting
 	}
 	return later, c.To.CreateTopic(ctx, c.Destination, config)
 }

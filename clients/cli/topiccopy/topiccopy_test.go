@@ -157,7 +157,7 @@ func TestSendStoresBatchOnceIfTimedOutAttemptArrivesAfterRetry(t *testing.T) {
 	if err := w.send(t.Context(), 0, batch); err != nil {
 		t.Fatal(err)
 	}
-	late, err := w.produce(t.Context(), "t/0", batch, 0)
+	late, err := c.ProduceNumbered(t.Context(), "t/0", batch, w.producer, 0)
 	if stored := len(contents(t, c, "t")[0]); err != nil || late.Offset != 0 || stored != 1 {
 		t.Errorf("the late attempt got %+v, %v; %d records are stored", late, err, stored)
 	}
@@ -167,21 +167,6 @@ func TestSendStoresBatchOnceIfTimedOutAttemptArrivesAfterRetry(t *testing.T) {
 	if err := w.send(t.Context(), 0, batch); !errors.Is(err, errForeign) {
 		t.Errorf("after another publisher's record: %v", err)
 	}
-}
-
-func TestCopyWithoutIdempotenceDoesNotRetryUnknownOutcome(t *testing.T) {
-	s, c := server(t)
-	fill(t, c, "t", 1)
-	s.Fail(errcode.NotSupported, 2, line.ProducerID)
-	if _, err := (&Copy{From: c, To: c, Source: "t", Destination: "whole"}).Run(t.Context()); err != nil {
-		t.Errorf("without a failure: %v", err)
-	}
-	s.FailAfter(errcode.Timeout, 1, line.Produce)
-	_, err := (&Copy{From: c, To: c, Source: "t", Destination: "copy"}).Run(t.Context())
-	if !errors.Is(err, trunkline.ErrOutcomeUnknown) {
-		t.Errorf("got %v", err)
-	}
-	equal(t, contents(t, c, "t"), contents(t, c, "copy"))
 }
 
 func TestCopyKeepsJoinedBatchesWithinLimitOfExistingDestination(t *testing.T) {

@@ -1,7 +1,6 @@
 package topiccopy
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -29,9 +28,6 @@ const (
 // retryPauses separate the tries of a request.
 var retryPauses = backoff.Backoff{Min: 50 * time.Millisecond, Max: 2 * time.Second}
 
-// noProducer is the producer id at a server without idempotent producers.
-const noProducer = -1
-
 // writer writes batches to the destination.
 type writer struct {
 	copy     *Copy
@@ -49,7 +45,7 @@ type writer struct {
 // newWriter returns a writer for the destination, which must exist.
 func newWriter(ctx context.Context, c *Copy, r *Result) (*writer, error) {
 	producer, err := c.To.NewProducerID(ctx)
-	if err != nil && !errors.Is(err, trunkline.ErrNotSupported) {
+	if err != nil {
 		return nil, err
 	}
 	there, err := c.To.TopicInfo(ctx, c.Destination)
@@ -160,7 +156,8 @@ func (w *writer) send(ctx context.Context, id trunkline.PartitionID, b record.Ba
 	next := w.next[id]
 	end := time.Now().Add(patience)
 	for try := 1; ; try++ {
-		ack, err := w.produce(ctx, where, b, next)
+		// The destination was empty, so the offset of a batch is also its sequence number.
+		ack, err := w.copy.To.ProduceNumbered(ctx, where, b, w.producer, int64(next))
 		if err == nil && ack.Offset != next {
 			return fmt.Errorf("%s@%d: %w", where, next, errForeign)
 		}
@@ -170,9 +167,6 @@ func (w *writer) send(ctx context.Context, id trunkline.PartitionID, b record.Ba
 		if errors.Is(err, trunkline.ErrTooLarge) && w.makeRoom != nil && w.makeRoom() == nil {
 			w.makeRoom = nil
 			continue
-		}
-		if w.producer == noProducer && errors.Is(err, trunkline.ErrOutcomeUnknown) {
-			return fmt.Errorf("%w; a retry could store records twice, because the server has no idempotent producers", err)
 		}
 		if !mayPass(err) || ctx.Err() != nil || time.Now().After(end) {
 			return err
@@ -188,14 +182,6 @@ func (w *writer) send(ctx context.Context, id trunkline.PartitionID, b record.Ba
 		w.copy.Progress(w.result.Records)
 	}
 	return nil
-}
-
-// produce sends a batch once. The destination was empty, so the offset of a batch is also its sequence number.
-func (w *writer) produce(ctx context.Context, where string, b record.Batch, at trunkline.Offset) (trunkline.Ack, error) {
-	if w.producer == noProducer {
-		return w.copy.To.ProduceBatches(ctx, where, bytes.Clone(b))
-	}
-	return w.copy.To.ProduceNumbered(ctx, where, b, w.producer, int64(at))
 }
 
 // mayPass reports whether a request is worth a retry: the failure is temporary, or its outcome is unknown. A full disk

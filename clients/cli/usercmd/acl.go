@@ -38,7 +38,8 @@ func ACLCommands(sh *shell.Shell) []*cobra.Command {
 		Use: "ls [USER]", Short: "List the rules of a user, or of all users", Args: shell.ArgCount(0, 1), RunE: s.Connected(s.listRules),
 		Example: "  trunkline acl ls\n  trunkline acl ls shop", SuggestFor: []string{"list", "show"}, ValidArgsFunction: s.completeUser,
 	}, {
-		Use: "test USER ACTION RESOURCE", Short: "Show whether a user may do something, and the deciding rule", Args: shell.ArgCount(3, 3), RunE: s.Connected(s.test),
+		Use: "test USER ACTION RESOURCE", Short: "Show whether a user may do something, and the deciding rule",
+		Args: shell.ArgCount(3, 3), RunE: s.Connected(s.test),
 		Long:    "Show whether a user may do something, and the deciding rule. Exit code 0: allowed. Exit code 10: denied.\n\n" + RulesHelp,
 		Example: "  trunkline acl test shop produce topic:orders", SuggestFor: []string{"check"}, ValidArgsFunction: s.completeRule,
 	}}

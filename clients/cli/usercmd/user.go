@@ -40,7 +40,8 @@ func UserCommands(sh *shell.Shell) []*cobra.Command {
 
 func (s *commands) addCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "add NAME [flags]", Short: "Add a user", Args: shell.ArgCount(1, 1), SuggestFor: []string{"create", "new"}, ValidArgsFunction: cobra.NoFileCompletions,
+		Use: "add NAME [flags]", Short: "Add a user", Args: shell.ArgCount(1, 1),
+		SuggestFor: []string{"create", "new"}, ValidArgsFunction: cobra.NoFileCompletions,
 		Long: "Add a user. Unless a flag sets another credential, the command reads a password from the terminal or from standard\n" +
 			"input. A user that is not an administrator has no permissions until you grant them with trunkline acl add.\n\n" +
 			"The first user must be an administrator, and be added on the server's machine. From then on, clients must authenticate.\n\n" +

@@ -324,7 +324,7 @@ func offlineError(ctx context.Context, c *trunkline.Client, all []place, cause e
 		what += fmt.Sprintf(" and %d more", more)
 	}
 	reason := ""
-	if info, err := c.ClusterInfo(ctx); err == nil { // an older server does not know the reason
+	if info, err := c.ClusterInfo(ctx); err == nil { // the reason is optional
 		if i := slices.IndexFunc(info.Offline, func(o trunkline.OfflinePartition) bool { return slices.Contains(all, place{o.Topic, o.Partition}) }); i >= 0 {
 			o := info.Offline[i]
 			reason = ": " + strings.TrimPrefix(o.Reason, fmt.Sprintf("partition %s/%d is offline: ", o.Topic, o.Partition))

@@ -3,7 +3,6 @@ package topiccmd
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/dustin/go-humanize"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // TierCommand returns trunkline tier with its subcommands.
@@ -106,12 +104,10 @@ func (cs *commands) takeoverCommand() *cobra.Command {
 
 func (cs *commands) takeOver(ctx context.Context, c *trunkline.Client, source string, o trunkline.TakeoverOptions, f shell.DestroyFlags) error {
 	t, err := c.PreviewTakeover(ctx, source, o)
-	switch {
-	case errors.Is(err, errcode.Of(errcode.BadArgs)) && !f.DryRun: // an earlier server has no preview; the takeover repeats other errors
-		cs.shell.Note("Records that the owner of %s has not uploaded will be missing.", source)
-	case err != nil:
+	if err != nil {
 		return err
-	case t.Warning != "":
+	}
+	if t.Warning != "" {
 		cs.shell.Note("%s", t.Warning)
 	}
 	if f.DryRun {

@@ -184,10 +184,6 @@ func (cs *commands) listTopics(ctx context.Context, c *trunkline.Client, _ []str
 			w.Row(t.Name, string(t.Error))
 			continue
 		}
-		if !slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool { return p.Log != nil || p.Error != "" }) { // an older server's
-			w.Row(t.Name, strconv.Itoa(len(t.Partitions)))
-			continue
-		}
 		records, size := held(&t)
 		count := words.Estimate(humanize.Comma(records), t.HasGaps && records > 0)
 		row := []string{t.Name, strconv.Itoa(len(t.Partitions)), count, humanize.IBytes(uint64(size))}
