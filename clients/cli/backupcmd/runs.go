@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -93,19 +92,19 @@ func (s *commands) printRuns(d *directory, all []listedRun) error {
 	if s.JSON {
 		return s.PrintJSON(map[string]any{"directory": d.path, "cluster": d.Cluster, "runs": all})
 	}
-	w := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "RUN\tBEGAN\tTOPICS\tGROUPS\tUSERS\tSIZE\tNEW\tSTATE")
+	w := s.Table()
+	w.Row("RUN", "BEGAN", "TOPICS", "GROUPS", "USERS", "SIZE", "NEW", "STATE")
 	for _, r := range all {
 		if r.Began.IsZero() {
-			fmt.Fprintf(w, "%d\t\t\t\t\t\t\t%s\n", r.Run, r.Error)
+			w.Row(fmt.Sprint(r.Run), "", "", "", "", "", "", r.Error)
 			continue
 		}
 		state := "complete"
 		if len(r.Missed) > 0 {
 			state = "lacks records that were deleted before they were copied"
 		}
-		fmt.Fprintf(w, "%d\t%s\t%d\t%d\t%d\t%s\t%s\t%s\n",
-			r.Run, r.Began.Format(time.RFC3339), len(r.Topics), r.Groups, r.Users, size(r.Bytes), size(r.NewBytes), cmp.Or(r.Error, state))
+		w.Row(fmt.Sprint(r.Run), r.Began.Format(time.RFC3339), fmt.Sprint(len(r.Topics)), fmt.Sprint(r.Groups), fmt.Sprint(r.Users),
+			size(r.Bytes), size(r.NewBytes), cmp.Or(r.Error, state))
 	}
 	return w.Flush()
 }

@@ -3,8 +3,6 @@ package bridgecmd
 
 import (
 	"context"
-	"fmt"
-	"text/tabwriter"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
@@ -53,15 +51,14 @@ func (s *commands) list(ctx context.Context, c *trunkline.Client, _ []string) er
 	if s.JSON {
 		return s.PrintJSON(map[string][]trunkline.Bridge{"bridges": bridges})
 	}
-	t := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "BRIDGE\tDIRECTION\tFROM\tTO\tSTATE\tMESSAGES\tPER SECOND\tLAG")
+	t := s.Table()
+	t.Row("BRIDGE", "DIRECTION", "FROM", "TO", "STATE", "MESSAGES", "PER SECOND", "LAG")
 	for _, b := range bridges {
 		if len(b.Flows) == 0 { // its process does not run
-			fmt.Fprintf(t, "%s\t\t\t\t%s\t\t\t\n", b.Name, b.State)
+			t.Row(b.Name, "", "", "", b.State, "", "", "")
 		}
 		for _, f := range b.Flows {
-			fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", b.Name, f.Direction, f.From, f.To,
-				f.State, humanize.Comma(f.Messages), humanize.Comma(int64(f.Rate)), lag(f.Lag))
+			t.Row(b.Name, f.Direction, f.From, f.To, f.State, humanize.Comma(f.Messages), humanize.Comma(int64(f.Rate)), lag(f.Lag))
 		}
 	}
 	return t.Flush()
@@ -83,23 +80,25 @@ func (s *commands) describe(ctx context.Context, c *trunkline.Client, args []str
 	if s.JSON {
 		return s.PrintJSON(b)
 	}
-	t := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "bridge %s\n  state\t%s\n  NATS server\t%s\n", b.Name, b.State, b.NATS)
+	t := s.Table()
+	t.Row("bridge " + b.Name)
+	t.Row("  state", b.State)
+	t.Row("  NATS server", b.NATS)
 	if b.DeadLetter != "" {
-		fmt.Fprintf(t, "  dead letters\t%s\n", b.DeadLetter)
+		t.Row("  dead letters", b.DeadLetter)
 	}
 	if len(b.Flows) == 0 && b.Error != "" { // otherwise the flow below has the error
-		fmt.Fprintf(t, "  error\t%s\n", b.Error)
+		t.Row("  error", b.Error)
 	}
 	for _, f := range b.Flows {
-		fmt.Fprintf(t, "%s %s → %s\n", f.Direction, f.From, f.To)
+		t.Row(f.Direction + " " + f.From + " → " + f.To)
 		for _, row := range [][2]string{
 			{"state", f.State}, {"since", f.Since}, {"messages", humanize.Comma(f.Messages)}, {"payload", address.FormatBytes(f.Bytes >> 10 << 10)},
 			{"per second", humanize.Comma(int64(f.Rate))}, {"lag", lag(f.Lag)}, {"looped", notZero(f.Looped)}, {"dropped", notZero(f.Dropped)},
 			{"given up", notZero(f.GivenUp)}, {"restarts", notZero(f.Restarts)}, {"last error", f.LastError}, {"last error at", f.LastErrorAt},
 		} {
 			if row[1] != "" {
-				fmt.Fprintf(t, "  %s\t%s\n", row[0], row[1])
+				t.Row("  "+row[0], row[1])
 			}
 		}
 	}

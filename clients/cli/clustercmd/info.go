@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/doctor"
 	"github.com/trunkline-mq/trunkline/internal/words"
@@ -45,33 +45,33 @@ func describe(c *answer.Cluster) string {
 	default:
 		fmt.Fprintf(&b, "cluster %s, controller: broker %d\n", c.ID, *c.Controller)
 	}
-	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	head := "BROKER\tADDRESS\tSTATE\tPARTITIONS\tVERSION"
+	t := shell.NewTable(&b)
+	head := []string{"BROKER", "ADDRESS", "STATE", "PARTITIONS", "VERSION"}
 	counted := slices.ContainsFunc(c.Brokers, func(m answer.ClusterBroker) bool { return m.Replicas > 0 })
 	if counted {
-		head += "\tREPLICAS"
+		head = append(head, "REPLICAS")
 	}
 	racks := slices.ContainsFunc(c.Brokers, func(m answer.ClusterBroker) bool { return m.Rack != "" })
 	if racks {
-		head += "\tRACK"
+		head = append(head, "RACK")
 	}
 	kafka := doctor.HasKafka(c)
 	if kafka {
-		head += "\tKAFKA"
+		head = append(head, "KAFKA")
 	}
-	fmt.Fprintln(t, head)
+	t.Row(head...)
 	for _, m := range c.Brokers {
-		fmt.Fprintf(t, "%d\t%s\t%s\t%d\t%s", m.ID, cmp.Or(doctor.BrokerAddress(m.Broker), "unknown"), m.State, m.Partitions, cmp.Or(m.Version, "unknown"))
+		row := []string{fmt.Sprint(m.ID), cmp.Or(doctor.BrokerAddress(m.Broker), "unknown"), m.State, fmt.Sprint(m.Partitions), cmp.Or(m.Version, "unknown")}
 		if counted {
-			fmt.Fprintf(t, "\t%d", m.Replicas)
+			row = append(row, fmt.Sprint(m.Replicas))
 		}
 		if racks {
-			fmt.Fprintf(t, "\t%s", cmp.Or(m.Rack, "-"))
+			row = append(row, cmp.Or(m.Rack, "-"))
 		}
 		if kafka {
-			fmt.Fprintf(t, "\t%s", cmp.Or(strings.Join(m.KafkaAddresses(), ","), "-"))
+			row = append(row, cmp.Or(strings.Join(m.KafkaAddresses(), ","), "-"))
 		}
-		fmt.Fprintln(t)
+		t.Row(row...)
 	}
 	_ = t.Flush() // a strings.Builder accepts everything
 	describeVoters(&b, c)
@@ -103,9 +103,9 @@ func describe(c *answer.Cluster) string {
 	}
 	if len(c.Offline) > 0 {
 		b.WriteString("\n")
-		fmt.Fprintln(t, "OFFLINE\tLEADER\tREASON")
+		t.Row("OFFLINE", "LEADER", "REASON")
 		for _, p := range c.Offline[:min(len(c.Offline), partitionsShown)] {
-			fmt.Fprintf(t, "%s/%d\t%s\t%s\n", p.Topic, p.Partition, words.Brokers([]int32{p.Leader}), doctor.OfflineReason(p))
+			t.Row(fmt.Sprintf("%s/%d", p.Topic, p.Partition), words.Brokers([]int32{p.Leader}), doctor.OfflineReason(p))
 		}
 		_ = t.Flush() // as above
 		noteHidden(&b, len(c.Offline))

@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/words"
@@ -65,13 +65,13 @@ func (s *commands) printMoves(all *trunkline.Moves, dryRun bool) error {
 
 func describeMoves(all *trunkline.Moves, dryRun bool) string {
 	var b strings.Builder
-	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	t := shell.NewTable(&b)
 	if all.Count == 0 {
 		b.WriteString("no replicas need to move\n")
 	} else {
-		fmt.Fprintln(t, "PARTITION\tFROM\tTO\tTO COPY\tSTATE")
+		t.Row("PARTITION", "FROM", "TO", "TO COPY", "STATE")
 		for _, m := range all.Moves[:min(len(all.Moves), partitionsShown)] {
-			fmt.Fprintf(t, "%s/%d\t%s\t%s\t%s\t%s\n", m.Topic, m.Partition, words.Brokers(m.From), words.Brokers(m.To), sizeOf(m.Bytes-m.Copied),
+			t.Row(fmt.Sprintf("%s/%d", m.Topic, m.Partition), words.Brokers(m.From), words.Brokers(m.To), sizeOf(m.Bytes-m.Copied),
 				strings.TrimSuffix(m.State+": "+m.Reason, ": "))
 		}
 		_ = t.Flush() // a strings.Builder accepts everything
@@ -96,10 +96,10 @@ func describeObstacles(b *strings.Builder, head string, all []trunkline.Obstacle
 	if len(all) == 0 {
 		return
 	}
-	t := tabwriter.NewWriter(b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, head+"\tREASON")
+	t := shell.NewTable(b)
+	t.Row(head, "REASON")
 	for _, o := range all[:min(len(all), partitionsShown)] {
-		fmt.Fprintf(t, "%s\t%s\n", nameOfObstacle(o), o.Reason)
+		t.Row(nameOfObstacle(o), o.Reason)
 	}
 	_ = t.Flush() // a strings.Builder accepts everything
 	noteHidden(b, count)

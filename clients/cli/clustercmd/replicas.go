@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"text/tabwriter"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/words"
 )
@@ -18,11 +18,11 @@ func describeReplicas(b *strings.Builder, title string, all []trunkline.Partitio
 		return
 	}
 	b.WriteString("\n")
-	t := tabwriter.NewWriter(b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, title+"\tLEADER\tREPLICAS\tIN SYNC AND RUNNING\tMIN.INSYNC")
+	t := shell.NewTable(b)
+	t.Row(title, "LEADER", "REPLICAS", "IN SYNC AND RUNNING", "MIN.INSYNC")
 	for _, p := range all[:min(len(all), partitionsShown)] {
-		fmt.Fprintf(t, "%s/%d\t%s\t%s\t%s\t%d\n", p.Topic, p.Partition, words.Brokers([]int32{p.Leader}),
-			words.Brokers(p.Replicas), words.Brokers(p.Running), p.MinInSync)
+		t.Row(fmt.Sprintf("%s/%d", p.Topic, p.Partition), words.Brokers([]int32{p.Leader}),
+			words.Brokers(p.Replicas), words.Brokers(p.Running), fmt.Sprint(p.MinInSync))
 	}
 	_ = t.Flush() // a strings.Builder accepts everything
 	noteHidden(b, len(all))

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -106,10 +105,10 @@ func (s *commands) listRules(ctx context.Context, c *trunkline.Client, args []st
 	if s.JSON {
 		return s.PrintJSON(map[string]any{"rules": append([]trunkline.Rule{}, rules...)})
 	}
-	t := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "USER\tACTION\tRESOURCE\tEFFECT")
+	t := s.Table()
+	t.Row("USER", "ACTION", "RESOURCE", "EFFECT")
 	for _, r := range rules {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", r.User, r.Action, r.Resource, effect(&r))
+		t.Row(r.User, r.Action, r.Resource, effect(&r))
 	}
 	return t.Flush()
 }

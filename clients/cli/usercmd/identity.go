@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 	"unicode"
 
@@ -113,10 +112,10 @@ func (s *commands) printTokenTest(t *trunkline.TokenTest) error {
 
 // printFields prints pairs of a name and a value, except those with an empty value.
 func (s *commands) printFields(rows [][2]string) error {
-	t := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)
+	t := s.Table()
 	for _, row := range rows {
 		if row[1] != "" {
-			fmt.Fprintf(t, "%s\t%s\n", row[0], printable(row[1]))
+			t.Row(row[0], printable(row[1]))
 		}
 	}
 	return t.Flush()

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -190,19 +189,19 @@ func (s *commands) list(ctx context.Context, c *trunkline.Client, _ []string) er
 		s.Note(noUsers)
 		return nil
 	}
-	t := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)
-	fmt.Fprint(t, "USER\tADMIN\tLOGINS\tRULES\tLIMITS")
+	t := s.Table()
+	head := []string{"USER", "ADMIN", "LOGINS", "RULES", "LIMITS"}
 	hasIdentities := slices.ContainsFunc(users, func(u trunkline.User) bool { return len(u.Identities) > 0 })
 	if hasIdentities {
-		fmt.Fprint(t, "\tIDENTITIES")
+		head = append(head, "IDENTITIES")
 	}
-	fmt.Fprintln(t)
+	t.Row(head...)
 	for _, u := range users {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s", u.Name, yesOrNo(u.Admin), cmp.Or(strings.Join(u.Logins, ","), "none"), u.Rules, cmp.Or(limits(&u), "none"))
+		row := []string{u.Name, yesOrNo(u.Admin), cmp.Or(strings.Join(u.Logins, ","), "none"), fmt.Sprint(u.Rules), cmp.Or(limits(&u), "none")}
 		if hasIdentities {
-			fmt.Fprint(t, "\t", cmp.Or(strings.Join(identityNames(&u), ", "), "none"))
+			row = append(row, cmp.Or(strings.Join(identityNames(&u), ", "), "none"))
 		}
-		fmt.Fprintln(t)
+		t.Row(row...)
 	}
 	return t.Flush()
 }
