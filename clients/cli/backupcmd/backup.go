@@ -168,8 +168,6 @@ func (b *backingUp) readGroups(ctx context.Context, r *run, names []string) erro
 		var g backup.Group
 		if err := b.ask(ctx, b.client, "BACKUP GROUP "+name, nil, &g); errors.Is(err, errcode.Of(errcode.UnknownGroup)) {
 			unknown = append(unknown, name)
-		} else if errors.Is(err, errcode.Of(errcode.NotSupported)) {
-			return fmt.Errorf("the broker that runs group %s is too old for backups; upgrade all brokers", name)
 		} else if err != nil {
 			return fmt.Errorf("read group %s: %w", name, err)
 		} else {

@@ -3,8 +3,6 @@ package program
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -49,10 +47,7 @@ func (a *app) clientCommand() *cobra.Command {
 	}
 	ls.RunE = a.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
 		all, err := c.Connections(ctx)
-		if errors.Is(err, trunkline.ErrInvalid) {
-			return fmt.Errorf("the server has version %s, which cannot list its clients; upgrade it, or read /connz at its HTTP port",
-				c.Info().Trunkline.Version)
-		} else if err != nil {
+		if err != nil {
 			return err
 		}
 		all.Connections = slices.DeleteFunc(all.Connections, func(one trunkline.Connection) bool {

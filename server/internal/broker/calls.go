@@ -32,7 +32,7 @@ var (
 	callRecent = call.New[topicArgs, [][]byte](call.Broker, "recent")
 	// callStart starts a plugin unless it runs. Only a store has a result.
 	callStart = call.New[pluginArgs, *storage.Description](call.Broker, "start")
-	// callRestores does nothing. Brokers that cannot restore a backup refuse it.
+	// callRestores does nothing. Brokers of release 0.7.0 send it before a restore.
 	callRestores = call.New[call.NoArgs, call.NoResult](call.Broker, "restores")
 	// callCleaning returns the state of the cleaner in the broker's replicas of a topic.
 	callCleaning = call.New[topicArgs, map[int]answer.Cleaning](call.Broker, "cleaning")

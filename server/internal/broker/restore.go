@@ -3,7 +3,6 @@ package broker
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"time"
@@ -19,7 +18,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 )
 
 func errRestoring(name string) *errcode.Error {
@@ -45,23 +43,6 @@ type restoreChanger interface {
 	alter(ctx context.Context, lookup func([]byte) *Topic, name string, a Alteration) error
 	createLocked(ctx context.Context, name string, n NewTopic) (*Topic, error)
 	ensure(ctx context.Context, name string, createLocked func(ctx context.Context) (*Topic, error)) (*Topic, error)
-}
-
-// CheckBrokers returns an error if a running broker has a version that cannot restore.
-func (rs *Restores) CheckBrokers(ctx context.Context) error {
-	if !rs.peers.inCluster() {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, askTime)
-	defer cancel()
-	for id := range rs.peers.reachable() {
-		if _, err := callRestores.Ask(ctx, rs.peers.cluster, id, call.NoArgs{}); errors.Is(err, errcode.Of(errcode.NotSupported)) {
-			return errcode.New(errcode.NotSupported, fmt.Sprintf("the version of broker %d cannot restore a backup", id), "upgrade all brokers")
-		} else if err != nil {
-			return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("broker %d does not answer: %v", id, err), "try again")
-		}
-	}
-	return nil
 }
 
 // Check returns the reason why Begin would refuse a topic with these settings, as far as that is known

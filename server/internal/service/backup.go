@@ -211,10 +211,8 @@ func (a backupAdmin) checkPlan(ctx context.Context, plan *backup.RestorePlan) *e
 			return err
 		}
 	}
-	if _, err := a.restoredUsers(plan.Users); err != nil {
-		return err
-	}
-	return metadataError(a.broker.Restores().CheckBrokers(ctx))
+	_, err := a.restoredUsers(plan.Users)
+	return err
 }
 
 // restoredSettings returns the settings of a topic in a backup, if this server accepts them.

@@ -25,7 +25,6 @@ var groupCodes = map[errcode.Code]*kerr.Error{
 	errcode.GroupActive:      kerr.NonEmptyGroup,
 	errcode.TooLarge:         kerr.InvalidCommitOffsetSize,
 	errcode.ShuttingDown:     kerr.NotCoordinator,
-	errcode.NotSupported:     kerr.UnsupportedVersion, // the level of the cluster is too low
 }
 
 // groupCode returns Kafka's code for the outcome of a request about a group. unknown is that for a group that does not exist.

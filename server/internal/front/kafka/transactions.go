@@ -27,8 +27,6 @@ var transactionCodes = map[errcode.Code]*kerr.Error{
 	errcode.TransactionState:   kerr.InvalidTxnState,
 	errcode.UnknownTransaction: kerr.InvalidProducerIDMapping,
 	errcode.ShuttingDown:       kerr.NotCoordinator,
-	// The level of the cluster is too low. Every client takes this code as final.
-	errcode.NotSupported: kerr.TransactionalIDAuthorizationFailed,
 }
 
 // transactionCode returns Kafka's code for the outcome of a request to the coordinator of a transactional id. knowsFenced
@@ -45,7 +43,7 @@ func (c *conn) transactionCode(err *errcode.Error, knowsFenced bool) int16 {
 		return kerr.CoordinatorLoadInProgress.Code
 	}
 	known := transactionCodes[err.Code]
-	needsText := known == nil || known == kerr.InvalidRequest || err.Code == errcode.NotSupported
+	needsText := known == nil || known == kerr.InvalidRequest
 	if needsText && c.srv.warnings.Allow() { // the responses have none
 		c.srv.opt.Logger.Warn("request of a Kafka client about a transaction failed; about one per second is logged", "client", c.client.Address(), "err", err)
 	}

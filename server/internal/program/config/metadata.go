@@ -118,18 +118,14 @@ func (l *loader) applyMetadata(c *Config) {
 		c.Metadata = named.name
 	}
 	_, isPlugin := c.Plugins.Named["metadata"][c.Metadata]
-	isPlugin = isPlugin && c.Metadata != MetadataZookeeper // this name has always been reserved
 	switch {
 	case isNamed && c.Metadata != named.name:
 		l.fault("metadata%s is %s, and %s%s names some, which would do nothing; leave one of them out",
 			l.from("metadata"), c.Metadata, named.key, l.from(named.key))
-	case isNamed && isPlugin:
-		l.fault("plugins.metadata.%s takes the place of the included plugin, so %s%s would do nothing; leave one of them out",
-			named.name, named.key, l.from(named.key))
-	case isNamed, isPlugin, c.Metadata == MetadataEmbedded:
+	case isNamed, c.Metadata == MetadataEmbedded:
 	case chosen.name != "":
 		l.fault("metadata%s is %s, and %s names none; write --%s HOST:PORT", l.from("metadata"), c.Metadata, chosen.key, chosen.flag)
-	default:
+	case !isPlugin:
 		l.fault("metadata%s: %q is not one of %s, %s, %s, %s, and no plugins.metadata.%s is configured", l.from("metadata"), c.Metadata,
 			MetadataEmbedded, MetadataZookeeper, MetadataEtcd, MetadataQuorum, clipped(c.Metadata))
 	}

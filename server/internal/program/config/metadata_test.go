@@ -47,16 +47,6 @@ func TestEtcdKeysAreRead(t *testing.T) {
 	}
 }
 
-func TestThirdPartysEtcdTakesPrecedence(t *testing.T) {
-	file := "metadata: etcd\nplugins: {dir: /p, metadata: {etcd: {sha256: " + strings.Repeat("a", 64) + "}}}"
-	if c, err := load(t, file, nil, nil); err != nil || c.Metadata != MetadataEtcd {
-		t.Errorf("%+v, %v", c, err)
-	}
-	if _, err := load(t, file, []string{"--etcd", "e:1"}, nil); err == nil || !strings.Contains(err.Error(), "takes the place of the included plugin") {
-		t.Errorf("with etcd.servers: %v", err)
-	}
-}
-
 func TestNumericEtcdPasswordIsKeptVerbatim(t *testing.T) {
 	c, err := load(t, "etcd: {servers: h:1, user: 007, password: 0123456}\n", nil, nil)
 	if err != nil || c.Etcd.User != "007" || c.Etcd.Password != "0123456" || len(c.Warnings) > 0 {
