@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/remote"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/logcmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/topiccopy"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/doctor"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
@@ -34,6 +35,12 @@ func RunLog(ctx context.Context, args ...string) (string, error) {
 	sh := newShell(&output)
 	err := execute(ctx, sh, logcmd.Commands(sh), args)
 	return output.String(), err
+}
+
+// CopyTopic does the work of trunkline topic copy within one cluster.
+func CopyTopic(ctx context.Context, c *trunkline.Client, source, destination string) error {
+	_, err := (&topiccopy.Copy{From: c, To: c, Source: source, Destination: destination}).Run(ctx)
+	return err
 }
 
 // Examine returns the findings of the checks of trunkline doctor that need only a connection.

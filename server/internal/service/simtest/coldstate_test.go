@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/topiccopy"
+	"github.com/trunkline-mq/trunkline/clients/cli/clitest"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
@@ -185,8 +185,7 @@ func (c coldCluster) wantCopies(end int, want string) {
 	client, err := trunkline.Dial(t.Context(), b.Address, trunkline.WithDialer(b.DialContext))
 	scenario.Must(t, err)
 	defer func() { _ = client.Close() }()
-	_, err = (&topiccopy.Copy{From: client, To: client, Source: "t", Destination: "copy"}).Run(t.Context())
-	scenario.Must(t, err)
+	scenario.Must(t, clitest.CopyTopic(t.Context(), client, "t", "copy"))
 	scenario.WantMessages(t, b, "copy", want)
 
 	dir := t.TempDir()
