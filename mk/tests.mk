@@ -6,7 +6,7 @@
 # The folder of a test decides its tier. The first tier has all folders that these five lists do not name.
 SIM      := $(patsubst %,server/internal/%/simtest,broker coordinator log/tier replication service service/sourcing) \
 	$(addprefix server/test/,cluster kafkawire permissions settings transcript harness/sim) \
-	plugins clients/go internal/schema protocol/kafkalog $(addprefix server/internal/,lint quorum)
+	plugins clients/go internal/payload/schema protocol/kafkalog $(addprefix server/internal/,lint quorum)
 SYSTEM   := server/test/system server/test/bench plugins/storage/crashtest $(addprefix plugins/metadata/,zookeeper etcd metadatatest)
 COMBINED := server/test/combined
 RELEASE  := server/test/release
@@ -77,7 +77,7 @@ test-sim: test-programs ## of the second tier: whole brokers inside the tests, p
 	$(call go-test,bin/test,-parallel 4 $(call packages,$(SIM),$(SYSTEM)))
 
 # PORTABLE='$(FIRST_TIER)' is the closest thing to make test on a Mac.
-PORTABLE ?= ./internal/sys ./internal/vfs ./plugins/objects/dir ./server/test/smoke
+PORTABLE ?= ./internal/system/sys ./internal/system/vfs ./plugins/objects/dir ./server/test/smoke
 test-portable: override TESTEXEC += $(CURDIR)/mk/without-proc
 test-portable: ## of the second tier: the smoke tests with the code for macOS, while /proc is hidden; needs Linux and root
 	$(call programs,bin/test-portable,-tags portable)

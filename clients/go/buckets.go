@@ -6,7 +6,7 @@ import (
 	"io"
 	"net/url"
 
-	"github.com/trunkline-mq/trunkline/internal/natsbucket"
+	"github.com/trunkline-mq/trunkline/internal/payload/natsbucket"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 

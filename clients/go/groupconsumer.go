@@ -12,8 +12,8 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fetch"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/member"
-	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/internal/iolock"
+	"github.com/trunkline-mq/trunkline/internal/rules/group"
+	"github.com/trunkline-mq/trunkline/internal/system/iolock"
 )
 
 // GroupOption changes how a GroupConsumer works.

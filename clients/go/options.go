@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
-	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 )
 
 // Option changes how Dial connects.

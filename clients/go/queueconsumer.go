@@ -13,8 +13,8 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
-	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/internal/wake"
+	"github.com/trunkline-mq/trunkline/internal/rules/group"
+	"github.com/trunkline-mq/trunkline/internal/system/wake"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/internal/scripted"
-	"github.com/trunkline-mq/trunkline/internal/switchover"
+	"github.com/trunkline-mq/trunkline/internal/rules/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
-	"github.com/trunkline-mq/trunkline/internal/smallfile"
+	"github.com/trunkline-mq/trunkline/internal/system/smallfile"
 )
 
 // demandTLS makes the client refuse connections without TLS, and returns the configuration for changes.

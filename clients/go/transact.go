@@ -13,7 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/member"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/publish"
-	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/rules/group"
 )
 
 // ErrTransactionAborted means that a transaction was aborted for a temporary reason, such as a rebalance or a failover.

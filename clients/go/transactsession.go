@@ -9,7 +9,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
-	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/internal/configlist"
+	"github.com/trunkline-mq/trunkline/internal/config/configlist"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 

@@ -16,7 +16,7 @@ import (
 
 	"github.com/hashicorp/go-plugin/runner"
 
-	"github.com/trunkline-mq/trunkline/internal/sys"
+	"github.com/trunkline-mq/trunkline/internal/system/sys"
 )
 
 const (

@@ -27,7 +27,7 @@ import (
 	"google.golang.org/grpc"
 	grpcmetadata "google.golang.org/grpc/metadata"
 
-	"github.com/trunkline-mq/trunkline/internal/sys"
+	"github.com/trunkline-mq/trunkline/internal/system/sys"
 	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/internal/handshake"

@@ -3,7 +3,7 @@ package address
 import (
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/internal/patterntree"
+	"github.com/trunkline-mq/trunkline/internal/rules/patterntree"
 )
 
 // Bounds of the subjects that a topic records.

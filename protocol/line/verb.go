@@ -3,7 +3,7 @@ package line
 import (
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/internal/typo"
+	"github.com/trunkline-mq/trunkline/internal/admin/typo"
 )
 
 // Verb is a verb of the protocol, client to server.

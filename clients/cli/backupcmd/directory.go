@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
-	"github.com/trunkline-mq/trunkline/internal/dirent"
-	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/admin/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/system/dirent"
 )
 
 // The versions of the files. Lower versions lack only newer fields, and are read in the same way.

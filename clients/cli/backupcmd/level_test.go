@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/admin/request/backup"
 )
 
 func TestRunHasTheFormatOfThePreviousReleaseUnlessItNeedsLevel11(t *testing.T) {

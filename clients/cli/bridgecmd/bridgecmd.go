@@ -9,7 +9,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/doctor"
+	"github.com/trunkline-mq/trunkline/internal/admin/doctor"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 

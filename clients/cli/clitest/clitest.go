@@ -17,7 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/logcmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/topiccopy"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/doctor"
+	"github.com/trunkline-mq/trunkline/internal/admin/doctor"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/internal/smallfile"
+	"github.com/trunkline-mq/trunkline/internal/system/smallfile"
 )
 
 const configText = `# The configuration of all brokers of trunkline cluster up. Your changes are kept; trunkline-server config show lists the options.

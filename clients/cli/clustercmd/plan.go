@@ -17,8 +17,8 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
-	"github.com/trunkline-mq/trunkline/internal/dirent"
-	"github.com/trunkline-mq/trunkline/internal/smallfile"
+	"github.com/trunkline-mq/trunkline/internal/system/dirent"
+	"github.com/trunkline-mq/trunkline/internal/system/smallfile"
 )
 
 const (

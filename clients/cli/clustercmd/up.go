@@ -21,7 +21,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/doctor"
+	"github.com/trunkline-mq/trunkline/internal/admin/doctor"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/recordjson"
+	"github.com/trunkline-mq/trunkline/internal/payload/recordjson"
 	"github.com/trunkline-mq/trunkline/protocol/timestamp"
 )
 

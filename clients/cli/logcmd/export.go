@@ -17,7 +17,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
-	"github.com/trunkline-mq/trunkline/internal/dirent"
+	"github.com/trunkline-mq/trunkline/internal/system/dirent"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )

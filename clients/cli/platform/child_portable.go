@@ -5,7 +5,7 @@ package platform
 import (
 	"os/exec"
 
-	"github.com/trunkline-mq/trunkline/internal/sys"
+	"github.com/trunkline-mq/trunkline/internal/system/sys"
 )
 
 // RunChild runs a child that a watchdog kills when this process ends. A terminal's Ctrl-C does not reach the child.

@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/doctor"
+	"github.com/trunkline-mq/trunkline/internal/admin/doctor"
 )
 
 // Broker is a broker of a cluster with its plugins.

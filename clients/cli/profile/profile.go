@@ -21,7 +21,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 
-	"github.com/trunkline-mq/trunkline/internal/smallfile"
+	"github.com/trunkline-mq/trunkline/internal/system/smallfile"
 )
 
 // ErrUnknown is the error for a context that does not exist.

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
-	"github.com/trunkline-mq/trunkline/internal/typo"
+	"github.com/trunkline-mq/trunkline/internal/admin/typo"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 

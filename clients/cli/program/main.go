@@ -19,7 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/plugincmd"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/buildinfo"
-	"github.com/trunkline-mq/trunkline/internal/tlsconf"
+	"github.com/trunkline-mq/trunkline/internal/config/tlsconf"
 )
 
 // version is the version that the program prints.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/internal/typo"
+	"github.com/trunkline-mq/trunkline/internal/admin/typo"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"

@@ -20,7 +20,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/internal/dirent"
+	"github.com/trunkline-mq/trunkline/internal/system/dirent"
 	"github.com/trunkline-mq/trunkline/plugins/sdk/examples"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/savedlogin"
 	"github.com/trunkline-mq/trunkline/clients/cli/profile"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/smallfile"
+	"github.com/trunkline-mq/trunkline/internal/system/smallfile"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/rules/access"
 )
 
 // RulesHelp explains the arguments of trunkline acl.

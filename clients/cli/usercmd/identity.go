@@ -15,7 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/words"
+	"github.com/trunkline-mq/trunkline/internal/admin/words"
 )
 
 const identityHelp = "An IDENTITY is PROVIDER:sub=SUBJECT or PROVIDER:group=GROUP, where PROVIDER is the name of an identity provider in the\n" +

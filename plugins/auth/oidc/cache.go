@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/trunkline-mq/trunkline/internal/backoff"
-	"github.com/trunkline-mq/trunkline/internal/oauthflow"
-	"github.com/trunkline-mq/trunkline/internal/secretfile"
+	"github.com/trunkline-mq/trunkline/internal/config/oauthflow"
+	"github.com/trunkline-mq/trunkline/internal/config/secretfile"
+	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/auth"
 )
 

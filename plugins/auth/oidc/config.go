@@ -9,7 +9,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/trunkline-mq/trunkline/internal/oauthflow"
+	"github.com/trunkline-mq/trunkline/internal/config/oauthflow"
 	"github.com/trunkline-mq/trunkline/plugins/auth"
 )
 

@@ -14,8 +14,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/oauthflow"
-	"github.com/trunkline-mq/trunkline/internal/secretfile"
+	"github.com/trunkline-mq/trunkline/internal/config/oauthflow"
+	"github.com/trunkline-mq/trunkline/internal/config/secretfile"
 	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )

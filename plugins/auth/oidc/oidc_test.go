@@ -15,7 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/oauthflow"
+	"github.com/trunkline-mq/trunkline/internal/config/oauthflow"
 	"github.com/trunkline-mq/trunkline/internal/testcert"
 	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/plugins/auth/oidc/oidctest"

@@ -14,9 +14,9 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"github.com/trunkline-mq/trunkline/internal/oauthflow"
-	"github.com/trunkline-mq/trunkline/internal/secretfile"
-	"github.com/trunkline-mq/trunkline/internal/tlsconf"
+	"github.com/trunkline-mq/trunkline/internal/config/oauthflow"
+	"github.com/trunkline-mq/trunkline/internal/config/secretfile"
+	"github.com/trunkline-mq/trunkline/internal/config/tlsconf"
 	"github.com/trunkline-mq/trunkline/plugins/auth"
 )
 

@@ -18,9 +18,9 @@ import (
 	"github.com/nats-io/nkeys"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/secretfile"
-	"github.com/trunkline-mq/trunkline/internal/smallfile"
-	"github.com/trunkline-mq/trunkline/internal/tlsconf"
+	"github.com/trunkline-mq/trunkline/internal/config/secretfile"
+	"github.com/trunkline-mq/trunkline/internal/config/tlsconf"
+	"github.com/trunkline-mq/trunkline/internal/system/smallfile"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 

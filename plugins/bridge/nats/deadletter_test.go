@@ -3,8 +3,8 @@ package nats
 import (
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
-	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/internal/admin/request"
+	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 )
 
 func TestOwnTopicsIgnoreTheDefaultsOfTheServer(t *testing.T) {

@@ -24,7 +24,7 @@
 //
 // # The position of an import
 //
-// The position of an import is in the producer fields of its batches (internal/sequence/imports.go), so it is
+// The position of an import is in the producer fields of its batches (internal/rules/sequence/imports.go), so it is
 // replicated and cleaned like a sequence number. The leader accepts only the batch that continues it, and each replica
 // saves it before a trim (dedup/positions.go). The topic's metadata give the producer its stream and its placement of
 // messages (broker/bridging.go). If these change, a new producer fences the old one. For messages from before a

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/trunkline-mq/trunkline/internal/request/bridging"
+	"github.com/trunkline-mq/trunkline/internal/admin/request/bridging"
 	plan "github.com/trunkline-mq/trunkline/protocol/partition"
 )
 

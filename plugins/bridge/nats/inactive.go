@@ -8,9 +8,9 @@ import (
 	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/backoff"
-	"github.com/trunkline-mq/trunkline/internal/request/bridging"
-	"github.com/trunkline-mq/trunkline/internal/wake"
+	"github.com/trunkline-mq/trunkline/internal/admin/request/bridging"
+	"github.com/trunkline-mq/trunkline/internal/system/backoff"
+	"github.com/trunkline-mq/trunkline/internal/system/wake"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
-	"github.com/trunkline-mq/trunkline/internal/wake"
+	"github.com/trunkline-mq/trunkline/internal/system/wake"
 )
 
 // ring holds the messages in flight, in their order. One goroutine adds messages, one removes the finished ones, and

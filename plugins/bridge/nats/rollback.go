@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/request/bridging"
+	"github.com/trunkline-mq/trunkline/internal/admin/request/bridging"
 )
 
 // followRollback reports whether the stream has gone back from the positions of a destination. They are valid for the

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/request/bridging"
+	"github.com/trunkline-mq/trunkline/internal/admin/request/bridging"
 )
 
 // errChanged ends a session because the next one will work in another way. It is no failure.

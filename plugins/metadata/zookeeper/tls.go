@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"net"
 
-	"github.com/trunkline-mq/trunkline/internal/tlsconf"
+	"github.com/trunkline-mq/trunkline/internal/config/tlsconf"
 )
 
 // readTLS returns nil if the options name no files.

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/vfs"
-	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
-	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
+	"github.com/trunkline-mq/trunkline/internal/system/vfs"
+	"github.com/trunkline-mq/trunkline/internal/system/vfs/crashfs"
+	"github.com/trunkline-mq/trunkline/internal/system/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/archive"
 	"github.com/trunkline-mq/trunkline/plugins/storage/storagetest"

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/trunkline-mq/trunkline/internal/dirent"
-	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/system/dirent"
+	"github.com/trunkline-mq/trunkline/internal/system/vfs"
 )
 
 // Bucket holds the objects of the store. Keys are <directory>/<name>.

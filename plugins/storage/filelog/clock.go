@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/retention"
+	"github.com/trunkline-mq/trunkline/internal/rules/retention"
 )
 
 // Clock is the time source of a store.

@@ -20,9 +20,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/iolock"
-	"github.com/trunkline-mq/trunkline/internal/retention"
-	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/rules/retention"
+	"github.com/trunkline-mq/trunkline/internal/system/iolock"
+	"github.com/trunkline-mq/trunkline/internal/system/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 )
 

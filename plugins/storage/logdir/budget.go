@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/logio"
-	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/system/logio"
+	"github.com/trunkline-mq/trunkline/internal/system/vfs"
 )
 
 // Budget limits the open segments of one or more directories, for writers and readers. A caller reserves a descriptor

@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/logio"
-	"github.com/trunkline-mq/trunkline/internal/sys"
+	"github.com/trunkline-mq/trunkline/internal/system/logio"
+	"github.com/trunkline-mq/trunkline/internal/system/sys"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/trunkline-mq/trunkline/internal/sys"
-	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/system/sys"
+	"github.com/trunkline-mq/trunkline/internal/system/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/trunkline-mq/trunkline/internal/fairtimeout"
+	"github.com/trunkline-mq/trunkline/internal/system/fairtimeout"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	storagepb "github.com/trunkline-mq/trunkline/protocol/pluginpb/storage/v1"
 	"github.com/trunkline-mq/trunkline/protocol/record"

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 
-	"github.com/trunkline-mq/trunkline/internal/sys"
+	"github.com/trunkline-mq/trunkline/internal/system/sys"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	storagepb "github.com/trunkline-mq/trunkline/protocol/pluginpb/storage/v1"
 	"github.com/trunkline-mq/trunkline/protocol/record"

@@ -1,7 +1,7 @@
 package broker
 
 import (
-	"github.com/trunkline-mq/trunkline/internal/sys"
+	"github.com/trunkline-mq/trunkline/internal/system/sys"
 )
 
 const problemDevelopment = "development"

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/reopen"
+	"github.com/trunkline-mq/trunkline/internal/system/reopen"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/trunkline-mq/trunkline/internal/patterntree"
+	"github.com/trunkline-mq/trunkline/internal/rules/patterntree"
 )
 
 // patternSet holds subject patterns, so that no two holders have overlapping ones. The zero value is empty, and is safe

@@ -3,7 +3,7 @@ package broker
 import (
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 )
 
 func TestRecorderFollowsNewestSubjects(t *testing.T) {

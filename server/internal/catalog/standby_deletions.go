@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/admin/request/backup"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 

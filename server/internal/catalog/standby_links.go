@@ -8,7 +8,7 @@ import (
 	"maps"
 	"strconv"
 
-	"github.com/trunkline-mq/trunkline/internal/switchover"
+	"github.com/trunkline-mq/trunkline/internal/rules/switchover"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 

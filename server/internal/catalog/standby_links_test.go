@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/switchover"
+	"github.com/trunkline-mq/trunkline/internal/rules/switchover"
 )
 
 func TestLinksPutKeepsOtherLinksAndRefusesAStaleVersion(t *testing.T) {

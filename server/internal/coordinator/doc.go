@@ -25,7 +25,7 @@
 //
 // # Consumer groups
 //
-// service/member.go passes JOIN to Coordinator.Join. Each group has a state machine of internal/group, which decides the
+// service/member.go passes JOIN to Coordinator.Join. Each group has a state machine of internal/rules/group, which decides the
 // owners of partitions. Group.tick gives it topics and time, and sends its effects to members. Changes are entries of the
 // state log (store.go, FORMAT.md). Readers get a commit only when it is stored (commit.go). A broker that cannot reach
 // another one hands its groups to one that can (roster/links.go).

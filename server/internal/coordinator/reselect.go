@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/rules/group"
 )
 
 // reselect resolves the regular expressions of all Kafka members, if topics or rules have changed. If each member found

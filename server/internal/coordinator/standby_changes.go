@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/admin/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 

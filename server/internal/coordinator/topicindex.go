@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/trunkline-mq/trunkline/internal/patterntree"
+	"github.com/trunkline-mq/trunkline/internal/rules/patterntree"
 )
 
 // The topics of a group that is no consumer change with its members and positions. The group only marks itself then, and

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/rules/group"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 )
 

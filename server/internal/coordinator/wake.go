@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/trunkline-mq/trunkline/internal/patterntree"
+	"github.com/trunkline-mq/trunkline/internal/rules/patterntree"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 

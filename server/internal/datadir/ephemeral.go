@@ -3,7 +3,7 @@ package datadir
 import (
 	"fmt"
 
-	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/system/vfs"
 )
 
 // IsEphemeral reports whether nothing in the directory is synced.

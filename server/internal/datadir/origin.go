@@ -6,8 +6,8 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/trunkline-mq/trunkline/internal/sys"
-	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/system/sys"
+	"github.com/trunkline-mq/trunkline/internal/system/vfs"
 )
 
 // originName is the file with the creation time of the directory that has last acted as an owner in object storage.

@@ -9,7 +9,7 @@ type exception struct {
 
 // exceptions is the whole list. An entry needs a reason: a limit is for finding a seam, not for merging unrelated files.
 var exceptions = []exception{
-	{ruleInterface, "internal/vfs/vfs.go:FS", 12, "it is the file system: each method is one call that a test has to be able to fail"},
+	{ruleInterface, "internal/system/vfs/vfs.go:FS", 12, "it is the file system: each method is one call that a test has to be able to fail"},
 	{ruleStruct, "protocol/answer/info.go:Info", 21, "it has one field for each key of the greeting"},
 	{ruleStruct, "server/internal/program/config/config.go:Config", 24, "it has one field for each section of the configuration file"},
 	{ruleClock, "plugins/storage/storagetest/liar_test.go", 1, "a child process has to answer after a real deadline"},

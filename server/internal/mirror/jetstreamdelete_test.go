@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/offsetrange"
-	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/internal/rules/offsetrange"
+	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 	"github.com/trunkline-mq/trunkline/server/internal/mirror/mirrortest"

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trunkline-mq/trunkline/internal/restorelog"
+	"github.com/trunkline-mq/trunkline/internal/admin/restorelog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/trunkline-mq/trunkline/internal/offsetrange"
+	"github.com/trunkline-mq/trunkline/internal/rules/offsetrange"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/offsetrange"
+	"github.com/trunkline-mq/trunkline/internal/rules/offsetrange"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 )
 
 // Answer gets the answer to a request: either a message, which it must free, or a *RequestError. Messages of

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/smallfile"
+	"github.com/trunkline-mq/trunkline/internal/system/smallfile"
 	"github.com/trunkline-mq/trunkline/plugins/auth/oidc"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"

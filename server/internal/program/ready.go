@@ -14,7 +14,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/trunkline-mq/trunkline/internal/smallfile"
+	"github.com/trunkline-mq/trunkline/internal/system/smallfile"
 	"github.com/trunkline-mq/trunkline/server/internal/program/server"
 )
 

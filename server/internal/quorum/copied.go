@@ -3,7 +3,7 @@ package quorum
 import (
 	"errors"
 
-	"github.com/trunkline-mq/trunkline/internal/sys"
+	"github.com/trunkline-mq/trunkline/internal/system/sys"
 )
 
 // A copy of a member's files may lack changes that the member has confirmed since. Together with a lagging member, the copy

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/trunkline-mq/trunkline/internal/sys"
+	"github.com/trunkline-mq/trunkline/internal/system/sys"
 )
 
 // Replicas fill all disks at the same time, and deleting a topic is a change of the metadata. A voter therefore holds

@@ -3,7 +3,7 @@ package service
 import (
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/switchover"
+	"github.com/trunkline-mq/trunkline/internal/rules/switchover"
 )
 
 func TestBridgesWaitUnlessTheClusterIsAPrimary(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/trunkline-mq/trunkline/internal/natsbucket"
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/admin/request"
+	"github.com/trunkline-mq/trunkline/internal/payload/natsbucket"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"

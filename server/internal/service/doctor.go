@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/trunkline-mq/trunkline/internal/doctor"
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/admin/doctor"
+	"github.com/trunkline-mq/trunkline/internal/admin/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )

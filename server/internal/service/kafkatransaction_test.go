@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/admin/request"
+	"github.com/trunkline-mq/trunkline/internal/rules/group"
 )
 
 func TestAddPartitionsToTransactionAddsAllOrNone(t *testing.T) {

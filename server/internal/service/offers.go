@@ -1,7 +1,7 @@
 package service
 
 import (
-	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 

@@ -3,7 +3,7 @@ package service
 import (
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/admin/request"
 )
 
 func TestTrimDeletesExactlyTheRecordsBelowItsPosition(t *testing.T) {

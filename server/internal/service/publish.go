@@ -3,9 +3,9 @@ package service
 import (
 	"context"
 
-	"github.com/trunkline-mq/trunkline/internal/msgid"
-	"github.com/trunkline-mq/trunkline/internal/recordsize"
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/admin/request"
+	"github.com/trunkline-mq/trunkline/internal/payload/recordsize"
+	"github.com/trunkline-mq/trunkline/internal/rules/msgid"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"

@@ -13,7 +13,7 @@ import (
 
 	"github.com/coder/websocket"
 
-	"github.com/trunkline-mq/trunkline/internal/iolock"
+	"github.com/trunkline-mq/trunkline/internal/system/iolock"
 )
 
 // WebSocket is a connection whose bytes travel in the messages of a WebSocket. Their boundaries mean nothing.

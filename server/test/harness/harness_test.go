@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/system/vfs"
 )
 
 func TestTempDirAdviceNamesTheVariableOfADirectoryInMemory(t *testing.T) {

@@ -20,8 +20,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 
+	"github.com/trunkline-mq/trunkline/internal/config/tlsconf"
 	"github.com/trunkline-mq/trunkline/internal/testcert"
-	"github.com/trunkline-mq/trunkline/internal/tlsconf"
 )
 
 // withUsers adds the administrator root, and anna with some settings. It returns a connection of root.

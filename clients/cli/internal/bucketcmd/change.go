@@ -9,7 +9,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/natsbucket"
+	"github.com/trunkline-mq/trunkline/internal/payload/natsbucket"
 )
 
 func (cs *commands) put(ctx context.Context, c *trunkline.Client, args []string) error {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/rules/group"
 )
 
 func TestSplitSeekKeepsOrderAndLimit(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/oauthflow"
-	"github.com/trunkline-mq/trunkline/internal/words"
+	"github.com/trunkline-mq/trunkline/internal/admin/words"
+	"github.com/trunkline-mq/trunkline/internal/config/oauthflow"
 )
 
 // authorize sends the browser to the provider, and redeems the code with which the browser returns.

@@ -12,8 +12,8 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/oauthflow"
-	"github.com/trunkline-mq/trunkline/internal/words"
+	"github.com/trunkline-mq/trunkline/internal/admin/words"
+	"github.com/trunkline-mq/trunkline/internal/config/oauthflow"
 )
 
 // serverTimeout limits a request to the server, which may have to wait for its provider.

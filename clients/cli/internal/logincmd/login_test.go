@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
-	"github.com/trunkline-mq/trunkline/internal/oauthflow"
+	"github.com/trunkline-mq/trunkline/internal/config/oauthflow"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 

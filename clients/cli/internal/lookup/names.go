@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/typo"
+	"github.com/trunkline-mq/trunkline/internal/admin/typo"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 

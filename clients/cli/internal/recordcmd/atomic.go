@@ -12,7 +12,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/bulk"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/tombstone"
+	"github.com/trunkline-mq/trunkline/internal/payload/tombstone"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/lines"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/schema"
+	"github.com/trunkline-mq/trunkline/internal/payload/schema"
 )
 
 const encodeHelp = "With --schema SUBJECT, each value is JSON, and is stored in Confluent's wire format with the subject's latest schema:\n" +

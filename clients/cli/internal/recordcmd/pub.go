@@ -16,7 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/measure"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/tombstone"
+	"github.com/trunkline-mq/trunkline/internal/payload/tombstone"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 

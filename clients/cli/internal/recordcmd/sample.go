@@ -11,8 +11,8 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/recordjson"
-	"github.com/trunkline-mq/trunkline/internal/schema"
+	"github.com/trunkline-mq/trunkline/internal/payload/recordjson"
+	"github.com/trunkline-mq/trunkline/internal/payload/schema"
 )
 
 // These limit the records from which pub learns how the application encodes its keys and values.

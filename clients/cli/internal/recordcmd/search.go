@@ -10,9 +10,9 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/recordjson"
-	"github.com/trunkline-mq/trunkline/internal/schema"
-	"github.com/trunkline-mq/trunkline/internal/where"
+	"github.com/trunkline-mq/trunkline/internal/payload/recordjson"
+	"github.com/trunkline-mq/trunkline/internal/payload/schema"
+	"github.com/trunkline-mq/trunkline/internal/payload/where"
 )
 
 const whereHelp = "With --where FIELD=VALUE, only records whose JSON or decoded value has that field are printed, and -c counts these. The\n" +

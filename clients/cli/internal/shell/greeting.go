@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
-	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 )
 
 // watchGreetings connects to all addresses of a target if greetingPatience passes before end is called. end reports

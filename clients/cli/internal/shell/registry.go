@@ -12,8 +12,8 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/profile"
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
-	"github.com/trunkline-mq/trunkline/internal/schema"
-	"github.com/trunkline-mq/trunkline/internal/tlsconf"
+	"github.com/trunkline-mq/trunkline/internal/config/tlsconf"
+	"github.com/trunkline-mq/trunkline/internal/payload/schema"
 )
 
 // NameRegistry is the advice for a command that lacks a schema registry.

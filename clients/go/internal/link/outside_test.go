@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
-	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 

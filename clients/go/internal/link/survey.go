@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 )
 
 // Term is a leader epoch of a replicated partition. The zero value stands for a partition with one replica.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
 	"github.com/trunkline-mq/trunkline/clients/internal/scripted"
-	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )

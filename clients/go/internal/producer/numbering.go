@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
-	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/rules/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 

@@ -3,7 +3,7 @@ package producer
 import (
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/rules/sequence"
 )
 
 func TestBatchInFlightStaysAmongTheLastFive(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/fairtimeout"
+	"github.com/trunkline-mq/trunkline/internal/system/fairtimeout"
 	"github.com/trunkline-mq/trunkline/plugins/auth/authrpc"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/bridge/bridgerpc"

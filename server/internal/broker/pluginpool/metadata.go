@@ -7,7 +7,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/metadatarpc"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/backoff"
-	"github.com/trunkline-mq/trunkline/internal/fairtimeout"
+	"github.com/trunkline-mq/trunkline/internal/system/backoff"
+	"github.com/trunkline-mq/trunkline/internal/system/fairtimeout"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"

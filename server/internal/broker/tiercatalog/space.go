@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 

@@ -11,7 +11,7 @@ import (
 	"log/slog"
 	"path/filepath"
 
-	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/system/vfs"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
 

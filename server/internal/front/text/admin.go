@@ -3,7 +3,7 @@ package text
 import (
 	"fmt"
 
-	"github.com/trunkline-mq/trunkline/internal/command"
+	"github.com/trunkline-mq/trunkline/internal/admin/command"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/line"

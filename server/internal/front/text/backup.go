@@ -3,8 +3,8 @@ package text
 import (
 	"fmt"
 
-	"github.com/trunkline-mq/trunkline/internal/command"
-	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/admin/command"
+	"github.com/trunkline-mq/trunkline/internal/admin/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
 	"github.com/trunkline-mq/trunkline/server/internal/service"

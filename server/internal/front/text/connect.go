@@ -1,7 +1,7 @@
 package text
 
 import (
-	"github.com/trunkline-mq/trunkline/internal/command"
+	"github.com/trunkline-mq/trunkline/internal/admin/command"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )

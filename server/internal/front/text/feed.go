@@ -3,7 +3,7 @@ package text
 import (
 	"sync/atomic"
 
-	"github.com/trunkline-mq/trunkline/internal/command"
+	"github.com/trunkline-mq/trunkline/internal/admin/command"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/echo"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"

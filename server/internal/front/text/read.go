@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/command"
+	"github.com/trunkline-mq/trunkline/internal/admin/command"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/logio"
+	"github.com/trunkline-mq/trunkline/internal/system/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 

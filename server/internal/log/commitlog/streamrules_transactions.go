@@ -3,7 +3,7 @@ package commitlog
 import (
 	"context"
 
-	"github.com/trunkline-mq/trunkline/internal/offsetrange"
+	"github.com/trunkline-mq/trunkline/internal/rules/offsetrange"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"

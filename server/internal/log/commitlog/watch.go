@@ -5,7 +5,7 @@ import (
 	"errors"
 	"sync"
 
-	"github.com/trunkline-mq/trunkline/internal/wake"
+	"github.com/trunkline-mq/trunkline/internal/system/wake"
 )
 
 // watchers are the readers that wait for new records. Each commit wakes all of them and waits for none.

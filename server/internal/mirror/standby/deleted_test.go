@@ -3,7 +3,7 @@ package standby
 import (
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/admin/request/backup"
 )
 
 func TestPresenceOfDistinguishesADeletionFromALoss(t *testing.T) {

@@ -12,9 +12,9 @@ import (
 	"strings"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/internal/request/backup"
-	"github.com/trunkline-mq/trunkline/internal/switchover"
+	"github.com/trunkline-mq/trunkline/internal/admin/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/rules/group"
+	"github.com/trunkline-mq/trunkline/internal/rules/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 	"github.com/trunkline-mq/trunkline/server/internal/mirror"

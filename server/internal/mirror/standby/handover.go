@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/trunkline-mq/trunkline/internal/offsetrange"
-	"github.com/trunkline-mq/trunkline/internal/request/backup"
-	"github.com/trunkline-mq/trunkline/internal/switchover"
+	"github.com/trunkline-mq/trunkline/internal/admin/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/rules/offsetrange"
+	"github.com/trunkline-mq/trunkline/internal/rules/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/access"
-	"github.com/trunkline-mq/trunkline/internal/configlist"
+	"github.com/trunkline-mq/trunkline/internal/config/configlist"
+	"github.com/trunkline-mq/trunkline/internal/rules/access"
 	"github.com/trunkline-mq/trunkline/plugins/auth/oidc"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/trunkline-mq/trunkline/internal/configlist"
-	"github.com/trunkline-mq/trunkline/internal/secretfile"
+	"github.com/trunkline-mq/trunkline/internal/config/configlist"
+	"github.com/trunkline-mq/trunkline/internal/config/secretfile"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 

@@ -18,8 +18,8 @@ import (
 	"github.com/spf13/viper"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/trunkline-mq/trunkline/internal/setting"
-	"github.com/trunkline-mq/trunkline/internal/typo"
+	"github.com/trunkline-mq/trunkline/internal/admin/typo"
+	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 )
 
 // Recovery asks to rebuild the metadata of the cluster if they are lost.

@@ -14,7 +14,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/trunkline-mq/trunkline/internal/smallfile"
+	"github.com/trunkline-mq/trunkline/internal/system/smallfile"
 )
 
 // fileName is the name of a configuration file in the standard places.

@@ -15,7 +15,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/trunkline-mq/trunkline/internal/smallfile"
+	"github.com/trunkline-mq/trunkline/internal/system/smallfile"
 )
 
 // Plugins says where third-party plugins are, which of them may be started, and when one is considered broken.

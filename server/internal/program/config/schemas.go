@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/trunkline-mq/trunkline/internal/schema"
-	"github.com/trunkline-mq/trunkline/internal/secretfile"
-	"github.com/trunkline-mq/trunkline/internal/tlsconf"
+	"github.com/trunkline-mq/trunkline/internal/config/secretfile"
+	"github.com/trunkline-mq/trunkline/internal/config/tlsconf"
+	"github.com/trunkline-mq/trunkline/internal/payload/schema"
 )
 
 // Schemas holds the address of a schema registry, and the credentials.

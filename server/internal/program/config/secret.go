@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/internal/secretfile"
+	"github.com/trunkline-mq/trunkline/internal/config/secretfile"
 )
 
 // secretKeys are never printed. Each has a twin that ends in _file.

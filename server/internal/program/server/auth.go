@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/access"
-	"github.com/trunkline-mq/trunkline/internal/backoff"
-	"github.com/trunkline-mq/trunkline/internal/secretfile"
+	"github.com/trunkline-mq/trunkline/internal/config/secretfile"
+	"github.com/trunkline-mq/trunkline/internal/rules/access"
+	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"

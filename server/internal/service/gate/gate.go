@@ -4,7 +4,7 @@
 // # Logins
 //
 // front/text/login.go reads a connection's first command, and gate.Gate checks its credentials against a snapshot of
-// the users (internal/access). Each broker watches the users in the metadata store (broker/users.go). A new snapshot
+// the users (internal/rules/access). Each broker watches the users in the metadata store (broker/users.go). A new snapshot
 // ends the sessions whose credential has gone. A session also has the quota of its user: the reader and the writer wait
 // for it, and meanwhile count as a sign of life, also at relays (front/text/quota.go). Bridges and --data use a Unix
 // socket in the private directory of the plugins' sockets (launch/process.go).
@@ -26,7 +26,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/rules/access"
 	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )

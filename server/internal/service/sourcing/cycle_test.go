@@ -3,7 +3,7 @@ package sourcing
 import (
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 )
 
 func TestCyclesFollowSubjects(t *testing.T) {

@@ -3,7 +3,7 @@ package sourcing
 import (
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/request/bridging"
+	"github.com/trunkline-mq/trunkline/internal/admin/request/bridging"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/rules/group"
 )
 
 func TestMirrorStreamClassifiesItsSource(t *testing.T) {

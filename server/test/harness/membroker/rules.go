@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/rules/access"
 )
 
 // Rules parses a list such as "produce topic:>, deny produce topic:a". The entry "all" allows every action on every

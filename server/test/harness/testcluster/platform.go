@@ -5,7 +5,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/system/vfs"
 )
 
 // Platform provides the machines of a cluster. Start uses processes, and package sim the test's own process.

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/internal/sys"
+	"github.com/trunkline-mq/trunkline/internal/system/sys"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkad"
 )

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/schema/registrytest"
+	"github.com/trunkline-mq/trunkline/internal/payload/schema/registrytest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 

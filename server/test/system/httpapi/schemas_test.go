@@ -13,7 +13,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/schema/registrytest"
+	"github.com/trunkline-mq/trunkline/internal/payload/schema/registrytest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 

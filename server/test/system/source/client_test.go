@@ -11,7 +11,7 @@ func TestGoClientLinksNoSchemaLibrary(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"internal/schema", "twmb/avro", "protocompile", "jsonschema", "google.golang.org/protobuf"} {
+	for _, name := range []string{"internal/payload/schema", "twmb/avro", "protocompile", "jsonschema", "google.golang.org/protobuf"} {
 		if strings.Contains(string(packages), name) {
 			t.Errorf("the Go client links %s", name)
 		}

@@ -3,7 +3,7 @@ package console
 import (
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/rules/group"
 )
 
 func TestGroupNameIsUnescapedUnlessThatHidesCharacters(t *testing.T) {

@@ -1,8 +1,8 @@
 package console
 
 import (
-	"github.com/trunkline-mq/trunkline/internal/access"
-	"github.com/trunkline-mq/trunkline/internal/natsbucket"
+	"github.com/trunkline-mq/trunkline/internal/payload/natsbucket"
+	"github.com/trunkline-mq/trunkline/internal/rules/access"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )

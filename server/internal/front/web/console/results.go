@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/where"
+	"github.com/trunkline-mq/trunkline/internal/payload/where"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
 )

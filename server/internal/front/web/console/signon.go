@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/access"
-	"github.com/trunkline-mq/trunkline/internal/oauthflow"
+	"github.com/trunkline-mq/trunkline/internal/config/oauthflow"
+	"github.com/trunkline-mq/trunkline/internal/rules/access"
 	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"

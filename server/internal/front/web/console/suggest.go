@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/schema"
+	"github.com/trunkline-mq/trunkline/internal/payload/schema"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
 )

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/switchover"
+	"github.com/trunkline-mq/trunkline/internal/rules/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/trunkline-mq/trunkline/internal/natsbucket"
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/admin/request"
+	"github.com/trunkline-mq/trunkline/internal/payload/natsbucket"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )

@@ -5,7 +5,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/trunkline-mq/trunkline/internal/recordjson"
+	"github.com/trunkline-mq/trunkline/internal/payload/recordjson"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/trunkline-mq/trunkline/internal/schema"
-	"github.com/trunkline-mq/trunkline/internal/where"
+	"github.com/trunkline-mq/trunkline/internal/payload/schema"
+	"github.com/trunkline-mq/trunkline/internal/payload/where"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 )

@@ -5,8 +5,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/trunkline-mq/trunkline/internal/schema"
-	"github.com/trunkline-mq/trunkline/internal/where"
+	"github.com/trunkline-mq/trunkline/internal/payload/schema"
+	"github.com/trunkline-mq/trunkline/internal/payload/where"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/service/handle"

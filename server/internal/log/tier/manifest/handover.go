@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/rules/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 

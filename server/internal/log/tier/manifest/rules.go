@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/rules/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
