@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/measure"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/measure"
 	"github.com/trunkline-mq/trunkline/clients/internal/scripted"
 )
 

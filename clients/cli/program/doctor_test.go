@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/target"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/target"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/internal/scripted"

@@ -16,8 +16,8 @@ import (
 
 	"github.com/klauspost/compress/gzip"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/logcmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
-	"github.com/trunkline-mq/trunkline/clients/cli/logcmd"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )

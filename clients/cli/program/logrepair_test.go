@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/logcmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
-	"github.com/trunkline-mq/trunkline/clients/cli/logcmd"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )

@@ -11,12 +11,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/backupcmd"
-	"github.com/trunkline-mq/trunkline/clients/cli/bridgecmd"
-	"github.com/trunkline-mq/trunkline/clients/cli/clustercmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/backupcmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/bridgecmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/clustercmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/logcmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/plugincmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
-	"github.com/trunkline-mq/trunkline/clients/cli/logcmd"
-	"github.com/trunkline-mq/trunkline/clients/cli/plugincmd"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/buildinfo"
 	"github.com/trunkline-mq/trunkline/internal/config/tlsconf"

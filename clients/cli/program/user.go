@@ -5,7 +5,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/logincmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
-	"github.com/trunkline-mq/trunkline/clients/cli/usercmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/usercmd"
 )
 
 // accessCommands returns the commands for users, rules and logins.

@@ -31,7 +31,7 @@
 //
 // # Backups
 //
-// clients/cli/backupcmd reads groups, then the ends of the logs (backup.go), then batches with FETCH. A restore
+// clients/cli/internal/backupcmd reads groups, then the ends of the logs (backup.go), then batches with FETCH. A restore
 // creates ordinary topics that Table.Lookup hides (restore.go). Their stored settings have the key restoring.
 // Batches take the path of PRODUCE, and the leader
 // checks their offsets (record.KeepOffsets). Empty batches and a trim move a log to its start. Groups get their

@@ -50,7 +50,7 @@ func TestRulesReportViolations(t *testing.T) {
 		{"text in the broker", "server/internal/broker/a.go", "package p\nimport _ \"" + module + "protocol/line\"\n", ruleText},
 		{"front end to the log", "server/internal/front/text/a.go", "package p\nimport _ \"" + module + "server/internal/log/commitlog\"\n", ruleService},
 		{"front end to the disk", "server/internal/front/text/a.go", "package p\nimport _ \"" + module + "internal/system/vfs\"\n", ruleService},
-		{"server to the CLI", "server/internal/program/a.go", "package p\nimport _ \"" + module + "clients/cli/format\"\n", ruleLayer},
+		{"server to the CLI", "server/internal/program/a.go", "package p\nimport _ \"" + module + "clients/cli/internal/format\"\n", ruleLayer},
 		{"upwards in the shared code", "internal/admin/request/a.go", "package p\nimport _ \"" + module + "internal/admin/command\"\n", ruleLayer},
 		{"shared with nobody", "internal/p/a.go", doc, ruleShared},
 		{"reader at the high watermark", "server/internal/front/text/a.go", doc + "var end = p.HighWatermark()\n", ruleBound},

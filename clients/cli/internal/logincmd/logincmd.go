@@ -10,7 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/savedlogin"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
-	"github.com/trunkline-mq/trunkline/clients/cli/target"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/target"
 )
 
 const loginHelp = `Log in with a browser, at an identity provider of the server. Later commands for the same server use this login, and

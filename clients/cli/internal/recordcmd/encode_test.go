@@ -3,7 +3,7 @@ package recordcmd
 import (
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/lines"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/lines"
 )
 
 func TestUseDecodedIgnoresTheDecodedValueOnlyIfValueIsNull(t *testing.T) {

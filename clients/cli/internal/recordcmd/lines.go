@@ -13,10 +13,10 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/bulk"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/bulk"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/lines"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/measure"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
-	"github.com/trunkline-mq/trunkline/clients/cli/lines"
-	"github.com/trunkline-mq/trunkline/clients/cli/measure"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/bulk"
-	"github.com/trunkline-mq/trunkline/clients/cli/lines"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/bulk"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/lines"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 )

@@ -9,7 +9,7 @@ import (
 	"io"
 	"sync"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/bulk"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/bulk"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/payload/tombstone"
 	"github.com/trunkline-mq/trunkline/protocol/address"

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/profile"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/profile"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
-	"github.com/trunkline-mq/trunkline/clients/cli/profile"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/profile"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/platform"
-	"github.com/trunkline-mq/trunkline/clients/cli/profile"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/platform"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/profile"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"

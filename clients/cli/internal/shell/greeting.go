@@ -7,7 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/target"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/target"
 	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 )
 

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/platform"
-	"github.com/trunkline-mq/trunkline/clients/cli/target"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/platform"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/target"
 )
 
 // AskSecret reads a line from the terminal without showing it. ok is false if standard input is no terminal.

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"text/tabwriter"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/platform"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/platform"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 

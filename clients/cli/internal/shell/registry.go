@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/profile"
-	"github.com/trunkline-mq/trunkline/clients/cli/target"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/profile"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/target"
 	"github.com/trunkline-mq/trunkline/internal/config/tlsconf"
 	"github.com/trunkline-mq/trunkline/internal/payload/schema"
 )

@@ -14,8 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/profile"
-	"github.com/trunkline-mq/trunkline/clients/cli/target"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/profile"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/target"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
-	"github.com/trunkline-mq/trunkline/clients/cli/target"
-	"github.com/trunkline-mq/trunkline/clients/cli/topiccopy"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/target"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/topiccopy"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"

@@ -16,7 +16,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/target"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/target"
 	"github.com/trunkline-mq/trunkline/internal/system/dirent"
 	"github.com/trunkline-mq/trunkline/internal/system/smallfile"
 )

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
-	"github.com/trunkline-mq/trunkline/clients/cli/skeleton"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/skeleton"
 	"github.com/trunkline-mq/trunkline/internal/buildinfo"
 )
 

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/profile"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/savedlogin"
-	"github.com/trunkline-mq/trunkline/clients/cli/profile"
 	"github.com/trunkline-mq/trunkline/clients/internal/scripted"
 )
 

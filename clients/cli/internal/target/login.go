@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/profile"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/profile"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/platform"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/platform"
 	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 )
 

@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/platform"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
-	"github.com/trunkline-mq/trunkline/clients/cli/platform"
-	"github.com/trunkline-mq/trunkline/clients/cli/skeleton"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/skeleton"
 )
 
 // serverProgram is the program that knows plugins.

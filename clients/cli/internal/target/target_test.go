@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/profile"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/profile"
 	"github.com/trunkline-mq/trunkline/clients/internal/scripted"
 )
 
