@@ -34,50 +34,50 @@
 //
 // There are two implementations of memberKind (membership.go). The kinds share the positions, but exclude each other.
 // Kafka's classic members assign the partitions themselves, so classicMembers runs a second state machine, package classicgroup,
-// and stores the assignments before it answers. Their requests are in kafka.go and kafkaoffsets.go. These memberships
+// and stores the assignments before it answers. Their requests are in kafka_group.go and kafka_offsets.go. These memberships
 // outlive connections, so service/kafkagroup.go authorises each request. Nothing is relayed: clients find the broker.
 //
-// Members with Kafka's consumer protocol belong to nativeMembers. heartbeat.go passes their requests to the group's state
+// Members with Kafka's consumer protocol belong to nativeMembers. kafka_heartbeat.go passes their requests to the group's state
 // machine, and stores each change before the answer. Their partitions get no start position (topics.go).
 //
 // # Kinds of progress
 //
-// The setting share never changes, so Group.chooseProgress selects a progress (tracking.go) and a dispatcher (dispatch.go)
+// The setting share never changes, so Group.chooseProgress selects a progress (tracking.go) and a dispatcher (delivery_dispatch.go)
 // once. A group that shares partitions gets its sender with the first queue subscription. Until then noDeliveries takes
-// the sender's place (deliveries.go).
+// the sender's place (delivery_state.go).
 //
 // # Groups that share records
 //
 // front/text/queue.go makes a queue subscription a member with Client.JoinQueue. One goroutine per group with members
-// reads the log and writes each record into the outbox of a member with room (deliver.go). group.Records
+// reads the log and writes each record into the outbox of a member with room (delivery_rounds.go). group.Records
 // holds the state of each record, and group.Consumers chooses the member. The outbox reports which records the socket
 // has accepted (outbox/receipt.go). With share=partitions the member is always the owner of the partition
-// (owner.go). group/pace.go adapts the window of a member to its speed, and group/suspects.go decides
+// (delivery_owner.go). group/pace.go adapts the window of a member to its speed, and group/suspects.go decides
 // whether a crash or timeout is the failure of a record. A publish does not wake the consumers that wait for other
-// subjects (wake.go). Records that are delivered out of order are kept in memory (cache.go).
+// subjects (delivery_wake.go). Records that are delivered out of order are kept in memory (delivery_cache.go).
 //
-// Acknowledgements are matched with their records by runs (runs.go). A new run and the last delivery to a JetStream client are
-// stored before records are sent (ahead.go), and the other deliveries in flight before a planned end of the term (suspend.go).
+// Acknowledgements are matched with their records by runs (delivery_runs.go). A new run and the last delivery to a JetStream client are
+// stored before records are sent (delivery_ahead.go), and the other deliveries in flight before a planned end of the term (delivery_suspend.go).
 //
 // # Share groups
 //
-// A share consumer of Kafka is a Member (sharemember.go) that is assigned partitions (shareassign.go). Each of its sessions,
-// one for each leader, is a Consumer of the sender (sharesession.go). A request applies and stores its acknowledgements
-// (shareack.go), and waits for the sender's next round with records (sharefetch.go). Package share has the messages. Neither
+// A share consumer of Kafka is a Member (share_member.go) that is assigned partitions (share_assign.go). Each of its sessions,
+// one for each leader, is a Consumer of the sender (share_session.go). A request applies and stores its acknowledgements
+// (share_ack.go), and waits for the sender's next round with records (share_fetch.go). Package share has the messages. Neither
 // members nor sessions are stored.
 //
 // # Transactions
 //
-// A transaction stages positions (stage.go) and acknowledgements (stageacks.go). They are stored as pending, and their
-// partitions are not assigned and their records not delivered meanwhile. The marker applies or drops them (marker.go).
-// outcome.go handles late changes and lost markers.
+// A transaction stages positions (txn_stage.go) and acknowledgements (txn_stageacks.go). They are stored as pending, and their
+// partitions are not assigned and their records not delivered meanwhile. The marker applies or drops them (txn_marker.go).
+// txn_outcome.go handles late changes and lost markers.
 //
 // # References use ids
 //
 // A consumer ends with the id of its topic (orphan.go), and ownership with the id of its user
 // (access/reference.go). A dead letter has the id of its source. It is signed with the seal of its own topic, a secret
 // in the metadata and in backups (deadletter/letter.go). If its offset belongs to another record now, a redrive gives
-// it a spare offset (redrive.go). A deleted group leaves marks in the seal, from which a new group of its
+// it a spare offset (delivery_redrive.go). A deleted group leaves marks in the seal, from which a new group of its
 // name continues to redrive (deadletter/inherit.go).
 //
 // # Standby clusters

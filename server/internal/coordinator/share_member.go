@@ -29,7 +29,7 @@ type ShareHeartbeat struct {
 	MayDescribe, MayConsume func(topic string) bool
 }
 
-// shareMember is the Member for a share consumer. It is assigned partitions (shareassign.go), and gets their records
+// shareMember is the Member for a share consumer. It is assigned partitions (share_assign.go), and gets their records
 // through share sessions. It is not stored, so it joins the next coordinator again.
 type shareMember struct {
 	sessions        *shareSessions

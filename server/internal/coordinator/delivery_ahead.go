@@ -8,7 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// Most deliveries are stored late or never. Two things are stored before records are sent: a new run (runs.go), and the last
+// Most deliveries are stored late or never. Two things are stored before records are sent: a new run (delivery_runs.go), and the last
 // delivery that max_deliver permits to a JetStream client (group/jetstream.go). A round of the sender gathers them, and the
 // next round begins when they are stored.
 

@@ -19,7 +19,7 @@ import (
 
 // sender sends records to the queue subscriptions of a group: each record to any of them, or with share=partitions to
 // the owner of its partition. While there are subscriptions, one goroutine reads the log and sends the records, see
-// deliver.go. It alone uses the cursors; everything else is guarded by the group's lock.
+// delivery_rounds.go. It alone uses the cursors; everything else is guarded by the group's lock.
 type sender struct {
 	group     *groupCore
 	positions *positionSet
@@ -47,7 +47,7 @@ type sender struct {
 	counts  counts
 }
 
-// saving is the state of storing the progress, see progress.go.
+// saving is the state of storing the progress, see delivery_progress.go.
 type saving struct {
 	failed   atomic.Bool            // changes were not stored
 	due      time.Time              // when changes are stored; zero: there are none
@@ -62,7 +62,7 @@ type replies struct {
 	streams   map[string]string // names of topics by their names in reply subjects
 	subjects  jetstream.SubjectWriter
 	delivered uint64 // deliveries in this term, or for a JetStream consumer since its creation or reset
-	run       int64  // random, see runs.go
+	run       int64  // random, see delivery_runs.go
 }
 
 // counts are what GROUP INFO and CONSUMER.INFO report.
