@@ -43,7 +43,7 @@
 // A missing file, key or topic is never an order to delete. Each place that removes records needs a stored decision:
 //   - the start of a log, by age or size (retention.go, streams/limits.go): the settings of the topic; not while
 //     a recovery is unconfirmed
-//   - the start of a log, on request (service/offsets.go, streams/stream.go): TOPIC TRIM or a purge; the log stores its
+//   - the start of a log, on request (service/admin_offsets.go, streams/stream.go): TOPIC TRIM or a purge; the log stores its
 //     new start first
 //   - finished records of work queues and interest streams (streams/limits.go, finished.go): the acknowledgements of
 //     all groups, which Coordinator.PrepareTrim stores first in every coordinator partition; on a full disk, those

@@ -14,7 +14,7 @@ import (
 // Admin carries out administrative requests for a caller. It needs no connection.
 type Admin struct{ *Caller }
 
-// Each area of administration has a type for its handlers. A handler relies on the permission that operations.go names
+// Each area of administration has a type for its handlers. A handler relies on the permission that admin_operations.go names
 // for it, so requests reach it only through Admin.
 type (
 	topicAdmin       struct{ *Caller }
@@ -41,7 +41,7 @@ type Call struct {
 // Administer is the entry for the administrative requests of all protocols. It routes a request about a group to the
 // broker that runs the group. That broker authorises the request, carries it out, and audits a change.
 //
-// The answer has the type that the request declares, unless a Forwarder has returned it. operations.go lists the requests.
+// The answer has the type that the request declares, unless a Forwarder has returned it. admin_operations.go lists the requests.
 func (a Admin) Administer(ctx context.Context, call Call) (any, *errcode.Error) {
 	op := a.operationOf(call.Request)
 	if call.Text == "" {

@@ -31,7 +31,7 @@
 //
 // activity.go asks all other brokers in one round (broker.Survey) for their topics, replicas, clients or
 // history. Each records its own rates and lags every 10 s, for an hour and only in memory (service/history). The
-// findings are those of internal/admin/doctor, whose requests doctor.go passes to Administer as the asking user.
+// findings are those of internal/admin/doctor, whose requests admin_doctor.go passes to Administer as the asking user.
 //
 // # Changed permissions
 //
