@@ -86,15 +86,8 @@ func (c *Conditions) Expects() bool {
 	return len(c.Stream) > 0 || len(c.LastID) > 0 || len(c.LastSequence) > 0 || len(c.LastOfSubject) > 0
 }
 
-// CheckHeaders refuses a record whose headers request a JetStream feature that this server lacks. Ignoring the request
-// would be worse. It allocates only for a refusal.
-func CheckHeaders(r *record.Record) (Refusal, bool) {
-	var c Conditions
-	return ReadConditions(r, &c)
-}
-
-// ReadConditions sets c from the headers of a record, which c then refers to. It refuses the same records as
-// CheckHeaders.
+// ReadConditions sets c from the headers of a record, which c then refers to. It refuses a record whose headers
+// request a JetStream feature that this server lacks, and allocates only for a refusal.
 func ReadConditions(r *record.Record, c *Conditions) (Refusal, bool) {
 	return ReadStreamConditions(r, c, nil)
 }

@@ -61,7 +61,7 @@ func TestUnsupportedHeadersAreRejected(t *testing.T) {
 		"Nats-Msg-Id": 0, "Nats-TTL-Of-Mine": 0, "nats-ttl": 0, "X": 0, "Nats-": 0,
 	} {
 		r := record.Record{Headers: []record.Header{{Key: []byte("A")}, {Key: []byte(name), Value: []byte("1")}}}
-		refusal, refused := CheckHeaders(&r)
+		refusal, refused := ReadConditions(&r, new(Conditions))
 		if refused != (want != 0) || refusal.ErrCode != want {
 			t.Errorf("%s: refused %v with %d, want %d", name, refused, refusal.ErrCode, want)
 		}

@@ -6,17 +6,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
-// AppendMsg appends the head of a MSG frame; the payload and AppendEnd follow.
-func AppendMsg(dst, subject, sid []byte, size int) []byte {
-	dst = append(dst, "MSG "...)
-	dst = append(dst, subject...)
-	dst = append(dst, ' ')
-	dst = append(dst, sid...)
-	dst = append(dst, ' ')
-	dst = strconv.AppendInt(dst, int64(size), 10)
-	return append(dst, '\r', '\n')
-}
-
 // Sizes holds the sizes in an HMSG.
 type Sizes struct {
 	Header int // of the header block
@@ -55,7 +44,7 @@ func (h *Head) append(dst []byte, verb string) []byte {
 	return dst
 }
 
-// AppendMsgReply is AppendMsg for a message with an optional reply subject.
+// AppendMsgReply appends the head of a MSG frame with an optional reply subject; the payload and AppendEnd follow.
 func AppendMsgReply(dst []byte, h Head, size int) []byte {
 	dst = strconv.AppendInt(h.append(dst, "MSG "), int64(size), 10)
 	return append(dst, '\r', '\n')

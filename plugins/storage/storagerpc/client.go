@@ -57,12 +57,6 @@ func NewClient(cc grpc.ClientConnInterface, sock *Socket) storage.Plugin {
 	return &client{rpc: storagepb.NewStorageClient(cc), sock: sock, deadlineOf: deadlineOf}
 }
 
-// NewProcessClient is NewClient for a plugin in a process of this machine. Its deadlines do not include the time in which
-// either side waits for a processor, because a call that exceeds one ends the plugin.
-func NewProcessClient(cc grpc.ClientConnInterface, sock *Socket, pid func() int) storage.Plugin {
-	return &client{rpc: storagepb.NewStorageClient(cc), sock: sock, deadlineOf: deadlineOf, pid: pid}
-}
-
 // Pace adapts the deadlines of a plugin's process to the speed of its machine.
 type Pace struct {
 	PID func() int
@@ -73,7 +67,8 @@ type Pace struct {
 	SyncDisk func() error
 }
 
-// NewPacedClient is NewProcessClient with deadlines that suit the speed of the machine and of its disk.
+// NewPacedClient is NewClient for a plugin in a process of this machine. Its deadlines suit the speed of the machine and of
+// its disk. They leave out the time in which either side waits for a processor, because a late call ends the plugin.
 func NewPacedClient(cc grpc.ClientConnInterface, sock *Socket, pace Pace) storage.Plugin {
 	paced := func(method string) time.Duration { return pace.Limit(deadlineOf(method)) }
 	return &client{rpc: storagepb.NewStorageClient(cc), sock: sock, deadlineOf: paced, pid: pace.PID, disk: diskClock{sync: pace.SyncDisk}}
