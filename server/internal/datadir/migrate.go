@@ -36,7 +36,7 @@ func (d *Dir) checkOldIdentity() error {
 }
 
 // Migrate gives an older directory FormatMin. It must succeed before clients are served. Open does not call it, because a
-// refused start must leave the directory to its release, and a full disk has room only when its store has started.
+// full disk has room only when its store has started. Any earlier change of the marks migrates the directory too.
 func (d *Dir) Migrate() error { return d.mark(func(m *marks) { m.format = max(m.format, FormatMin) }) }
 
 // MayHaveUnsignedLetters reports whether a release that does not sign dead letters may have written the newest ones.

@@ -24,7 +24,7 @@ const (
 
 // findDelays returns the delays at some addresses. It ignores errors, which the reader reports.
 func findDelays(ctx context.Context, c *trunkline.Client, all []address.Address) (delays []words.Delay) {
-	if c.Info().MaxPending == 0 { // such a server is too old to report them
+	if c.Info().MaxPending == 0 { // tlfake reports neither this limit nor delays
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, shell.ConnectPatience)

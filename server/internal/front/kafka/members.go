@@ -46,7 +46,7 @@ func (c *conn) groupCode(outcome classicgroup.Code, err *errcode.Error, unknown 
 		return kerr.GroupMaxSizeReached.Code
 	}
 	known := groupCodes[err.Code]
-	if known == nil || known == kerr.UnsupportedVersion || known == kerr.InvalidRequest { // the responses have no text
+	if known == nil || known == kerr.InvalidRequest { // the responses have no text
 		c.logGroupFailure(err)
 	}
 	return cmp.Or(known, kerr.CoordinatorNotAvailable).Code
