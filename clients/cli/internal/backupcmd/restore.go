@@ -89,7 +89,7 @@ func (r *restoring) check(ctx context.Context, from *run) error {
 	}
 	r.isOpen = result.IsOpen
 	for _, text := range result.Warnings {
-		r.announce(text)
+		r.shell.Note("%s", text)
 	}
 	return nil
 }
@@ -144,7 +144,7 @@ func (r *restoring) choose() (*run, error) {
 			}
 		}
 		if !t.CopiedAt.IsZero() {
-			r.announce(fmt.Sprintf("Topic %s lacks the records after %s, because later backups could not read it.", t.Name, t.CopiedAt.Format(time.RFC3339)))
+			r.shell.Note("Topic %s lacks the records after %s, because later backups could not read it.", t.Name, t.CopiedAt.Format(time.RFC3339))
 		}
 		one := &target{
 			RestoreTopic: backup.RestoreTopic{Topic: t.Topic, Origin: t.ID + "@" + cmp.Or(t.CopiedAt, from.Began).Format(time.RFC3339Nano)},

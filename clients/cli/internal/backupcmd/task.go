@@ -53,13 +53,6 @@ func (t *task) note(format string, args ...any) {
 	}
 }
 
-// announce prints a warning before the command changes anything.
-func (t *task) announce(text string) {
-	if t.shell.Note != nil { // a program that prints JSON may have none
-		t.shell.Note("%s", text)
-	}
-}
-
 // progressPause is the least time between two updates of the line of progress.
 const progressPause = 200 * time.Millisecond
 

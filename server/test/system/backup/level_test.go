@@ -43,8 +43,9 @@ func withLevel(t *testing.T, server, level string) string {
 		}
 		defer in.Close()
 		tasks.Go(func() { _, _ = io.Copy(out, in) })
-		for lines := bufio.NewScanner(out); lines.Scan(); {
-			_, _ = io.WriteString(in, strings.ReplaceAll(lines.Text(), `"level":11`, `"level": `+level)+"\r\n")
+		lines := bufio.NewReader(out)
+		for line, err := lines.ReadString('\n'); err == nil; line, err = lines.ReadString('\n') {
+			_, _ = io.WriteString(in, strings.ReplaceAll(line, `"level":11`, `"level": `+level))
 		}
 	})
 	return listener.Addr().String()

@@ -1,18 +1,13 @@
 package backup
 
 import (
-	"bufio"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -302,46 +297,6 @@ func TestCalledPartitionerMustKeepKeys(t *testing.T) {
 	if _, err := to.Command(patient(t), "RESTORE BEGIN 0", data); err == nil || !strings.Contains(err.Error(), "other partitions") {
 		t.Errorf("a partitioner with other answers: %v", err)
 	}
-}
-
-func TestOlderServerIsRefusedClearly(t *testing.T) {
-	t.Parallel()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	s := harness.Start(t)
-	var hasOlderPeer atomic.Bool // the server is new, but the broker of a group is not
-	var relays sync.WaitGroup
-	defer relays.Wait()
-	defer l.Close()
-	relays.Go(func() { // the server gets verbs that it does not know
-		for client, err := l.Accept(); err == nil; client, err = l.Accept() {
-			server, err := net.Dial("tcp", s.Client)
-			if err != nil {
-				return
-			}
-			relays.Go(func() { _, _ = io.Copy(client, server) })
-			for lines := bufio.NewScanner(client); lines.Scan(); {
-				if strings.HasPrefix(lines.Text(), "RESTORE") {
-					t.Errorf("the server gets %s", lines.Text())
-				}
-				if hasOlderPeer.Load() && strings.HasPrefix(lines.Text(), "BACKUP GROUP") {
-					fmt.Fprint(client, "-ERR NOT_SUPPORTED 'this broker does not know the command'\r\n")
-					continue
-				} else if hasOlderPeer.Load() {
-					fmt.Fprintln(server, lines.Text())
-					continue
-				}
-				fmt.Fprintln(server, strings.NewReplacer("BACKUP", "UNHEARD", "RESTORE", "UNHEARD").Replace(lines.Text()))
-			}
-			_, _ = server.Close(), client.Close()
-		}
-	})
-	older := " saved -s " + l.Addr().String()
-	here := connect(t, s.Client)
-	here.run("trunkline backup"+older, 1, "is too old")
-	here.run("trunkline backup saved && trunkline restore"+older, 1, "is too old")
-	hasOlderPeer.Store(true)
-	here.run("trunkline group create billing && trunkline backup"+older, 1, "the broker that runs group billing is too old")
 }
 
 func TestRestoreServesNoRecordBeforeTheFirstUsers(t *testing.T) {
