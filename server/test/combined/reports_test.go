@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	//lint:ignore SA1019 it is the only package outside the command line program that examines a server through a client
 	"github.com/trunkline-mq/trunkline/clients/cli/clitest"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/server/test/combined/model"
