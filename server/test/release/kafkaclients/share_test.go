@@ -80,9 +80,9 @@ func TestJavaSharesRecordsAndAdministersShareGroups(t *testing.T) {
 	j.run(groupsTool, "GROUP TYPE PROTOCOL mail Share share")
 	j.run(shareTool+"--describe --group mail --state", "… mail "+s.Kafka+" (1) Stable 1")
 	j.run(shareTool+"--describe --group mail --members", "… mail … /127.0.0.1 anna 1 jobs:0")
-	j.run(shareTool+"--describe --group mail --offsets", "… START-OFFSET LAG mail jobs 0 4 0")
 	j.run(shareTool+"--delete --group mail", "…not EMPTY…")
-	j.run("close", "")
+	j.run("close", "") // commitSync leaves out the acknowledgements that wait in the client for its next fetch
+	j.run(shareTool+"--describe --group mail --offsets", "… START-OFFSET LAG mail jobs 0 4 0")
 	j.run(shareTool+"--reset-offsets --group mail --all-topics --to-datetime 2020-01-01T00:00:00.000 --execute", "… mail jobs 0 0")
 	j.run(shareTool+"--describe --group mail", "… mail jobs 0 0 4")
 	j.run(shareTool+"--delete-offsets --group mail --topic jobs", "… jobs Successful")
