@@ -356,6 +356,7 @@ var knows = map[string][]string{
 	"github.com/bufbuild/protocompile":      {"internal/payload/schema"},
 	"github.com/santhosh-tekuri/jsonschema": {"internal/payload/schema"},
 	"go.etcd.io/bbolt":                      {"plugins/metadata/embedded"},
+	"github.com/libp2p/go-buffer-pool":      {"server/internal/front/text/outbox"},
 	"github.com/hashicorp/yamux":            {"server/internal/quorum"},
 	"go.etcd.io/etcd":                       {"plugins/metadata/etcd", "server/internal/quorum", "server/internal/quorum/etcdserver"},
 	"go.uber.org/zap":                       {"plugins/metadata/etcd", "server/internal/quorum/etcdserver"},

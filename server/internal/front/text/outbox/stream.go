@@ -123,6 +123,7 @@ func (s *Stream) SendLive(m *live.Message, size int) Delivery {
 		b.sendLastLocked(s.live.AppendOverflow)
 		return Overflowed
 	}
+	b.reserveLocked(size)
 	before := len(b.buf)
 	b.buf = s.live.AppendLive(b.buf, m)
 	b.live.queued += len(b.buf) - before

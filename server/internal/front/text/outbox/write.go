@@ -4,6 +4,8 @@ import (
 	"net"
 	"runtime"
 
+	pool "github.com/libp2p/go-buffer-pool"
+
 	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
 	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
@@ -138,12 +140,23 @@ func (b *Outbox) gatherAcksLocked() {
 	}
 }
 
-// keep returns p for reuse, or nil if it has grown large.
+// keep returns p for reuse, or gives it to the other connections if it has grown large.
 func keep(p []byte) []byte {
 	if cap(p) > bufferKeep {
+		pool.Put(p)
 		return nil
 	}
 	return p
+}
+
+// reserveLocked makes room for more bytes in buf. It grows through a shared pool, so that a burst need not allocate again.
+func (b *Outbox) reserveLocked(bytes int) {
+	if len(b.buf)+bytes <= cap(b.buf) {
+		return
+	}
+	grown := append(pool.Get(len(b.buf) + bytes)[:0], b.buf...)
+	pool.Put(b.buf)
+	b.buf = grown
 }
 
 // dueLocked reports whether the writer has work.
