@@ -2,6 +2,7 @@ package recordjson
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"encoding/json/jsontext"
@@ -10,7 +11,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -21,30 +21,41 @@ import (
 // ErrNoRecord is the error for a line that is not a record.
 var ErrNoRecord = errors.New("not a record")
 
-// optional is a field of JSON that may be absent, null or a value.
-type optional[T any] struct {
+// field is a member of a line that is absent, null or a text.
+type field struct {
 	present bool
-	value   *T // nil: null
+	text    []byte // nil: absent or null
 }
 
-// UnmarshalJSONFrom is called for null, too. It reads from the line's decoder, so that an error names the field.
-func (o *optional[T]) UnmarshalJSONFrom(d *jsontext.Decoder) error {
-	o.present = true
-	return jsonv2.UnmarshalDecode(d, &o.value)
+// UnmarshalJSONFrom is called for null, too.
+func (f *field) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	value, err := d.ReadValue()
+	if err != nil {
+		return err
+	}
+	*f = field{present: true}
+	switch value.Kind() {
+	case jsontext.KindNull:
+		return nil
+	case jsontext.KindString:
+		f.text, err = jsontext.AppendUnquote(make([]byte, 0, len(value)), value)
+		return err
+	}
+	return &jsonv2.SemanticError{JSONKind: value.Kind()}
 }
 
 // recordLine is a record in the protocol's JSON. Its offset and partition are ignored, because it is published as new.
 type recordLine struct {
-	Topic       json.RawMessage      `json:"topic"`
-	Partition   json.RawMessage      `json:"partition"`
-	Offset      json.RawMessage      `json:"offset"`
-	Timestamp   optional[recordTime] `json:"timestamp"`
-	Key         optional[string]     `json:"key"`
-	KeyBase64   optional[string]     `json:"key_base64"`
-	Value       optional[string]     `json:"value"`
-	ValueBase64 optional[string]     `json:"value_base64"`
-	Headers     map[string][]string  `json:"headers"`
-	HeaderList  []headerLine         `json:"header_list"`
+	Topic       json.RawMessage     `json:"topic"`
+	Partition   json.RawMessage     `json:"partition"`
+	Offset      json.RawMessage     `json:"offset"`
+	Timestamp   field               `json:"timestamp"`
+	Key         field               `json:"key"`
+	KeyBase64   field               `json:"key_base64"`
+	Value       field               `json:"value"`
+	ValueBase64 field               `json:"value_base64"`
+	Headers     map[string][]string `json:"headers"`
+	HeaderList  []headerLine        `json:"header_list"`
 
 	// The results of decoding are ignored, because the line also has the original bytes.
 	KeyDecoded       json.RawMessage `json:"key_decoded"`
@@ -60,68 +71,77 @@ type recordLine struct {
 }
 
 type headerLine struct {
-	Name        optional[string] `json:"name"`
-	NameBase64  optional[string] `json:"name_base64"`
-	Value       optional[string] `json:"value"`
-	ValueBase64 optional[string] `json:"value_base64"`
+	Name        field `json:"name"`
+	NameBase64  field `json:"name_base64"`
+	Value       field `json:"value"`
+	ValueBase64 field `json:"value_base64"`
 }
 
-// recordTime is a time in RFC 3339, which may have a blank in place of its T, and a zone without a colon.
-type recordTime timestamp.Milli
-
-// UnmarshalText implements encoding.TextUnmarshaler.
-func (t *recordTime) UnmarshalText(text []byte) error {
+// parseTime reads a time in RFC 3339, which may have a blank in place of its T, and a zone without a colon.
+func parseTime(text []byte) (int64, error) {
 	withT := bytes.Replace(text, []byte(" "), []byte("T"), 1)
 	if ms, ok := timestamp.Parse(withT); ok {
-		*t = recordTime(ms)
-		return nil
+		return int64(ms), nil
 	}
 	if at, err := time.Parse("2006-01-02T15:04:05Z0700", string(withT)); err == nil {
-		*t = recordTime(at.UnixMilli())
-		return nil
+		return at.UnixMilli(), nil
 	}
-	return (*timestamp.Milli)(t).UnmarshalText(text) // for its error
+	var ms timestamp.Milli
+	if err := ms.UnmarshalText(text); err != nil {
+		return 0, fmt.Errorf("%w: %v", ErrNoRecord, err)
+	}
+	return int64(ms), nil
 }
 
-// explain replaces an error about Go's types by the form that the field needs.
-func explain(err error) error {
-	var wrong *json.UnmarshalTypeError
-	if !errors.As(err, &wrong) {
-		return err
+// lineOptions match names without regard to case, and let the last of two equal names count.
+var lineOptions = jsonv2.JoinOptions(
+	jsonv2.RejectUnknownMembers(true), jsonv2.MatchCaseInsensitiveNames(true), json.MatchCaseSensitiveDelimiter(true),
+	jsontext.AllowDuplicateNames(true),
+)
+
+var kindNames = map[jsontext.Kind]string{
+	jsontext.KindString: "string", jsontext.KindNumber: "number", jsontext.KindTrue: "bool", jsontext.KindFalse: "bool",
+	jsontext.KindBeginObject: "object", jsontext.KindBeginArray: "array",
+}
+
+// fieldForms shows the members that are not texts, or need a certain text.
+var fieldForms = map[string]string{
+	"timestamp": `"2026-11-22T08:00:00.000Z"`, "headers": `{"name":["text"]}`, "header_list": `[{"name":"text","value":"text"}]`,
+}
+
+// explain describes why a line cannot be read. It replaces an error about Go's types by the form that the field needs.
+func explain(text []byte, err error) string {
+	if !utf8.Valid(text) {
+		return "it has bytes that are not UTF-8; save the input as UTF-8, or write bytes as key_base64 and value_base64"
 	}
-	field, _, _ := strings.Cut(wrong.Field, ".")
-	form, ok := map[string]string{
-		"timestamp": `"2026-11-22T08:00:00.000Z"`, "headers": `{"name":["text"]}`, "header_list": `[{"name":"text","value":"text"}]`,
-	}[field]
-	switch {
-	case field == "":
-		return fmt.Errorf(`it is a JSON %s; write an object such as {"key":"text","value":"text"}`, wrong.Value)
-	case !ok:
-		form = `"text"`
+	if bytes.HasPrefix(bytes.TrimLeft(text, " \t"), []byte{'['}) {
+		return "it begins a JSON array; write one object on each line, as jq -c '.[]' does"
 	}
-	return fmt.Errorf(`%s has a JSON %s in the wrong place; write "%s":%s`, field, wrong.Value, field, form)
+	if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		return syntax.Err.Error()
+	}
+	wrong, ok := errors.AsType[*jsonv2.SemanticError](err)
+	if !ok {
+		return err.Error()
+	}
+	if errors.Is(err, jsonv2.ErrUnknownName) {
+		return fmt.Sprintf("json: unknown field %q", wrong.JSONPointer.LastToken())
+	}
+	kind := kindNames[wrong.JSONKind]
+	path := slices.Collect(wrong.JSONPointer.Tokens())
+	if len(path) == 0 {
+		return fmt.Sprintf(`it is a JSON %s; write an object such as {"key":"text","value":"text"}`, kind)
+	}
+	name := path[0]
+	return fmt.Sprintf(`%s has a JSON %s in the wrong place; write "%s":%s`, name, kind, name, cmp.Or(fieldForms[name], `"text"`))
 }
 
 // Decode parses a record in JSON. Without a timestamp it gets the one given.
 // A misspelt or missing field is an error, so that no data is lost silently.
 func Decode(text []byte, milli int64) (m record.Record, err error) {
-	if !utf8.Valid(text) {
-		return m, fmt.Errorf("%w: it has bytes that are not UTF-8; save the input as UTF-8, or write bytes as key_base64 and value_base64", ErrNoRecord)
-	}
-	if bytes.HasPrefix(bytes.TrimLeft(text, " \t"), []byte{'['}) {
-		return m, fmt.Errorf("%w: it begins a JSON array; write one object on each line, as jq -c '.[]' does", ErrNoRecord)
-	}
 	var l recordLine
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.DisallowUnknownFields()
-	if err := d.Decode(&l); err != nil {
-		return m, fmt.Errorf("%w: %v", ErrNoRecord, explain(err))
-	}
-	if rest := text[d.InputOffset():]; len(bytes.TrimSpace(rest)) > 0 {
-		return m, fmt.Errorf("%w: more data follows the object", ErrNoRecord)
-	}
-	if hasLoneSurrogate(text) {
-		return m, fmt.Errorf(`%w: it has half of a surrogate pair, \uD800 to \uDFFF, which is not a character`, ErrNoRecord)
+	if err := jsonv2.Unmarshal(text, &l, lineOptions); err != nil {
+		return m, fmt.Errorf("%w: %s", ErrNoRecord, explain(text, err))
 	}
 	if !l.Value.present && !l.ValueBase64.present {
 		return m, fmt.Errorf(`%w: it has no value; write "value":null for a record whose value is null`, ErrNoRecord)
@@ -133,12 +153,15 @@ func Decode(text []byte, milli int64) (m record.Record, err error) {
 		return m, err
 	}
 	switch at := l.Timestamp; {
-	case at.value != nil:
-		m.Timestamp = int64(*at.value)
+	case at.text != nil:
+		m.Timestamp, err = parseTime(at.text)
 	case at.present:
 		m.Timestamp = timestamp.None
 	default:
 		m.Timestamp = milli
+	}
+	if err != nil {
+		return m, err
 	}
 	m.Headers, err = l.headers()
 	return m, err
@@ -147,7 +170,7 @@ func Decode(text []byte, milli int64) (m record.Record, err error) {
 // value returns the record's value. A null beside value_base64 is either a user's deletion of a printed record, or what a
 // program such as jq writes for an unused field.
 func (l *recordLine) value() ([]byte, error) {
-	hasBoth := l.Value.present && l.Value.value == nil && l.ValueBase64.value != nil
+	hasBoth := l.Value.present && l.Value.text == nil && l.ValueBase64.text != nil
 	switch {
 	case hasBoth && l.ValueDecoded != nil && string(l.ValueDecoded) != "null":
 		return nil, nil
@@ -157,37 +180,11 @@ func (l *recordLine) value() ([]byte, error) {
 	return fieldBytes("value", l.Value, l.ValueBase64)
 }
 
-// hasLoneSurrogate reports whether JSON that can be read escapes half of a surrogate pair, which encoding/json replaces.
-func hasLoneSurrogate(text []byte) bool {
-	for i := 0; i+1 < len(text); i++ {
-		if text[i] != '\\' {
-			continue
-		}
-		i++
-		if text[i] != 'u' {
-			continue
-		}
-		unit := func(at int) string {
-			if at+6 > len(text) || text[at] != '\\' || text[at+1] != 'u' {
-				return ""
-			}
-			return strings.ToLower(string(text[at+2 : at+6]))
-		}
-		switch first := unit(i - 1); {
-		case first >= "dc00" && first <= "dfff":
-			return true
-		case first >= "d800" && first < "dc00":
-			if second := unit(i + 5); second < "dc00" || second > "dfff" {
-				return true
-			}
-			i += 6
-		}
-	}
-	return false
-}
-
 // headers returns the record's headers from header_list, which keeps all of them in order, or else from headers.
 func (l *recordLine) headers() ([]record.Header, error) {
+	if len(l.Headers) == 0 && l.HeaderList == nil {
+		return nil, nil
+	}
 	var all []record.Header
 	if l.HeaderList == nil {
 		for _, name := range slices.Sorted(maps.Keys(l.Headers)) {
@@ -228,16 +225,14 @@ func sameNames(shown, headers map[string][]string) bool {
 	})
 }
 
-func fieldBytes(name string, text, base optional[string]) ([]byte, error) {
+func fieldBytes(name string, plain, base field) ([]byte, error) {
 	switch {
-	case text.value != nil && base.value != nil:
+	case plain.text != nil && base.text != nil:
 		return nil, fmt.Errorf("%w: it has both %s and %s_base64", ErrNoRecord, name, name)
-	case text.value != nil:
-		return []byte(*text.value), nil
-	case base.value == nil:
-		return nil, nil
+	case base.text == nil:
+		return plain.text, nil
 	}
-	b, err := base64.StdEncoding.DecodeString(*base.value)
+	b, err := base64.StdEncoding.AppendDecode([]byte{}, base.text)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s_base64 is not valid base64", ErrNoRecord, name)
 	}

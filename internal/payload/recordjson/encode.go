@@ -4,9 +4,12 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
+	"sync"
 	"unicode/utf8"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -18,14 +21,27 @@ const pieceBytes = 48 << 10
 
 // Encode writes the text of MarshalJSON. It needs little memory for a large record, whose text can have six times its size.
 func (r *Record) Encode(w io.Writer) error {
-	e := encoder{w: w}
+	e := encoders.Get().(*encoder)
+	defer encoders.Put(e)
+	return e.record(w, r)
+}
+
+var encoders = sync.Pool{New: func() any { return new(encoder) }}
+
+func (e *encoder) record(w io.Writer, r *Record) error {
+	e.w = w
+	e.err = nil
 	e.put(`{"topic":`)
 	e.text([]byte(r.Topic))
-	e.put(fmt.Sprintf(`,"partition":%d,"offset":%d,"timestamp":`, r.Partition, r.Offset))
+	e.number(`,"partition":`, int64(r.Partition))
+	e.number(`,"offset":`, int64(r.Offset))
+	e.put(`,"timestamp":`)
 	if r.Timestamp == timestamp.None {
 		e.put("null")
 	} else {
-		e.text(timestamp.Milli(r.Timestamp).Append(nil))
+		e.put(`"`)
+		e.buf = timestamp.Milli(r.Timestamp).Append(e.buf)
+		e.put(`"`)
 	}
 	e.field(`,"key`, r.Key)
 	e.field(`,"value`, r.Value)
@@ -37,17 +53,24 @@ func (r *Record) Encode(w io.Writer) error {
 	e.decoded("value", r.DecodedValue)
 	e.put("}")
 	e.flush()
+	e.w = nil
 	return e.err
 }
 
 // encoder writes JSON in pieces. It keeps its first error.
 type encoder struct {
-	w   io.Writer
-	buf []byte
-	err error
+	w      io.Writer
+	buf    []byte
+	quoted []byte // the piece of a text that is being encoded
+	err    error
 }
 
 func (e *encoder) put(text string) { e.buf = append(e.buf, text...) }
+
+func (e *encoder) number(name string, n int64) {
+	e.put(name)
+	e.buf = strconv.AppendInt(e.buf, n, 10)
+}
 
 func (e *encoder) flush() {
 	if e.err == nil {
@@ -112,8 +135,10 @@ func (e *encoder) text(b []byte) {
 		for end < min(len(b), pieceBytes+utf8.UTFMax) && !utf8.RuneStart(b[end]) {
 			end++
 		}
-		quoted, _ := json.Marshal(string(b[:end])) // a text: this cannot fail
-		e.buf = append(e.buf, quoted[1:len(quoted)-1]...)
+		e.quoted, _ = jsontext.AppendQuote(e.quoted[:0], b[:end]) // its only error reports replaced bytes
+		out := bytes.NewBuffer(e.buf)
+		json.HTMLEscape(out, e.quoted[1:len(e.quoted)-1])
+		e.buf = out.Bytes()
 		e.flushIfFull()
 		b = b[end:]
 	}

@@ -58,3 +58,16 @@ func TestDecodeAcceptsAZoneWithoutColon(t *testing.T) {
 		t.Errorf("got %d, %v", r.Timestamp, err)
 	}
 }
+
+func TestEncodeEscapesTextsAsEncodingJSONDoes(t *testing.T) {
+	for _, value := range []string{"", `a"b\\c`, "<script>&", "\u2028\u2029", "\x00\b\f\n\r\t\x1f\x7f", "张😀"} {
+		text, err := (&Record{Record: record.Record{Value: []byte(value)}}).MarshalJSON()
+		want, _ := json.Marshal(value)
+		if err != nil || !bytes.Contains(text, append([]byte(`"value":`), want...)) {
+			t.Errorf("%q is written as %s, %v; want %s", value, text, err, want)
+		}
+		if got, err := Decode(text, 0); err != nil || got.Value == nil || string(got.Value) != value {
+			t.Errorf("%q is read back as %q, %v", value, got.Value, err)
+		}
+	}
+}

@@ -141,7 +141,7 @@ func TestParseRecordRejectsAmbiguousInput(t *testing.T) {
 	for text, want := range map[string]string{
 		`{}`: "no value", `null`: "no value", `{"key":"k"}`: "no value", ` `: "EOF", `[]`: "array", ` [{`: "array", `"x"`: "write an object",
 		"{\"value\":\"\xe9\"}": "not UTF-8", `{"value":"\ud800"}`: "surrogate", `{"value":"\udc00x"}`: "surrogate", `{"value":"\ud800\u0041"}`: "surrogate",
-		`{"value":"x","vlaue":1}`: "unknown field", `{"value":"x"} {}`: "more data follows", `{"value":"x","value_base64":"eA=="}`: "both",
+		`{"value":"x","vlaue":1}`: "unknown field", `{"value":"x"} {}`: "after top-level value", `{"value":"x","value_base64":"eA=="}`: "both",
 		`{"value_base64":"x"}`: "not valid base64", `{"value":"x","header_list":[{"value":"1"}]}`: "no name",
 		`{"value":"x","headers":{"a":["2"]},"header_list":[{"name":"a","value":"1"}]}`: "differ",
 		`{"value":"x","headers":{},"header_list":[{"name":"a","value":"1"}]}`:          "differ",
