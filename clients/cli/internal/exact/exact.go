@@ -41,7 +41,7 @@ const (
 	laneRecords = 512
 	// gapMax is the number of offsets beyond which a new lane is cheaper than reading on, as between the results of a search.
 	gapMax = 10_000
-	// patience bounds the wait for a record, which is stored and can be read at once.
+	// patience bounds each wait for records, which are stored and can be read at once.
 	patience = 10 * time.Second
 )
 
@@ -56,8 +56,6 @@ var errOther = errors.New("the topic was recreated")
 // Record returns the stored record for r. Records of a partition are asked for in the order of their offsets. It is valid until the
 // next call.
 func (r *Reader) Record(ctx context.Context, of *trunkline.Record) (*trunkline.Record, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
 	at := place{of.Topic, of.Partition}
 	if l := r.lanes[at]; l != nil && of.Offset > l.last+gapMax {
 		r.drop(at)
@@ -83,6 +81,8 @@ func (r *Reader) open(ctx context.Context, at place, from trunkline.Offset) (*la
 	if len(r.order) == lanesMax {
 		r.drop(r.order[0])
 	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
 	address := fmt.Sprintf("%s/%d@%d", at.topic, at.partition, from)
 	c, err := r.client.NewConsumer(ctx, []string{address}, trunkline.WithFetchBytes(laneBytes), trunkline.WithPrefetchBytes(laneBytes))
 	if err != nil {
@@ -108,11 +108,17 @@ func (l *lane) find(ctx context.Context, of *trunkline.Record) (*trunkline.Recor
 				return r, nil
 			}
 		}
-		var err error
-		if l.records, err = l.consumer.Poll(ctx, laneRecords); err != nil {
+		if err := l.poll(ctx); err != nil {
 			return nil, err
 		}
 	}
+}
+
+func (l *lane) poll(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	l.records, err = l.consumer.Poll(ctx, laneRecords)
+	return err
 }
 
 func (r *Reader) drop(at place) {

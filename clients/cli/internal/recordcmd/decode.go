@@ -62,13 +62,12 @@ func withSchemaHeaders(r *trunkline.Record, headers []record.Header) recordjson.
 }
 
 // asJSON returns what --json prints for a record.
-func (p *printer) asJSON(ctx context.Context, r *trunkline.Record) any {
-	if !p.decodes {
-		return r
-	}
+func (p *printer) asJSON(ctx context.Context, r *trunkline.Record) *recordjson.Record {
 	out := withSchemaHeaders(r, nil)
-	out.DecodedKey = p.decode(ctx, schema.KeyOf(&out))
-	out.DecodedValue = p.decode(ctx, schema.ValueOf(&out))
+	if p.decodes {
+		out.DecodedKey = p.decode(ctx, schema.KeyOf(&out))
+		out.DecodedValue = p.decode(ctx, schema.ValueOf(&out))
+	}
 	out.Headers = out.Headers[:len(r.Headers)]
 	return &out
 }

@@ -1,7 +1,6 @@
 package recordcmd
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -271,7 +270,8 @@ func (p *printer) printStored(ctx context.Context, r *trunkline.Record) (bool, e
 	case p.onTerminal:
 		_, err = p.shell.Out.Write(p.visible(ctx, r))
 	case p.shell.JSON:
-		err = p.shell.PrintJSON(p.asJSON(ctx, r))
+		_ = p.asJSON(ctx, r).Encode(p.shell.Out) // a bufio.Writer keeps its first error
+		err = p.shell.Out.WriteByte('\n')
 	case p.format != nil:
 		p.scratch = p.format.Append(p.scratch[:0], r)
 		_, err = p.shell.Out.Write(p.scratch)
@@ -294,9 +294,8 @@ func (p *printer) printStored(ctx context.Context, r *trunkline.Record) (bool, e
 func (p *printer) visible(ctx context.Context, r *trunkline.Record) []byte {
 	switch {
 	case p.shell.JSON:
-		var text bytes.Buffer
-		_ = shell.EncodeJSON(&text, p.asJSON(ctx, r)) // texts and numbers: this cannot fail
-		return format.AppendVisible(nil, text.Bytes())
+		text, _ := p.asJSON(ctx, r).MarshalJSON() // it writes to memory, which cannot fail
+		return format.AppendVisible(nil, append(text, '\n'))
 	case p.format != nil:
 		return p.format.AppendVisible(nil, r)
 	}
