@@ -24,21 +24,18 @@ type creation struct {
 const (
 	// creationsMax limits the creations of one connection. The reader waits for room.
 	creationsMax = 64
-	// creationBytesMax limits the copy of a request, which the memory budget does not count. The reader handles a larger one.
-	creationBytesMax = 16 << 10
 	// forwardedCreationTime limits the wait for another broker, which may never get the request. Libraries wait half as long.
 	forwardedCreationTime = 10 * time.Second
 )
 
 // mayCreateAside reports whether a request creates a stream, and its client learns the outcome only on the reply subject.
 func (c *conn) mayCreateAside(cmd *line.Command, subject []byte) bool {
-	isAnsweredByReply := c.opt.Library && !c.opt.Verbose && len(command.ReplyTo(cmd)) > 0
-	return isAnsweredByReply && len(cmd.Payload) <= creationBytesMax && jsapi.IsStreamCreation(subject)
+	return c.mayRunAside(cmd) && jsapi.IsStreamCreation(subject)
 }
 
 // startCreation begins a request for which mayCreateAside is true.
 func (c *conn) startCreation(cmd *line.Command, route service.Route, subject []byte) {
-	r := &jsapi.Request{Client: c.client, Subject: string(subject), Reply: bytes.Clone(command.ReplyTo(cmd)), Payload: bytes.Clone(cmd.Payload), From: c.box}
+	r := c.copyRequest(cmd, subject)
 	c.awaitCreations(func(earlier *creation) bool { return bytes.Equal(earlier.reply, r.Reply) }) // their answers would look the same
 	if len(c.pub.creations) >= creationsMax {
 		oldest := c.pub.creations[0]

@@ -54,6 +54,10 @@ func (c *conn) publishJetStream(cmd *line.Command, subject []byte) (taken bool, 
 	}
 	c.flushAcks()
 	if c.prepareRequest(cmd, route, subject) {
+		if c.mayGetAside(cmd, subject) {
+			c.startGet(cmd, subject)
+			return true, nil
+		}
 		c.ok()
 		r := &jsapi.Request{Client: c.client, Subject: string(subject), Reply: command.ReplyTo(cmd), Payload: cmd.Payload, From: c.box}
 		if s := &c.live.replies; jsapi.IsGet(subject) && !c.opt.Verbose {

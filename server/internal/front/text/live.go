@@ -29,6 +29,7 @@ type livePublishers struct {
 	livePublisher               // the client's publishes; used by the reader
 	replies       livePublisher // errors for refused publishes, and answers to gets; used by the reader
 	stream        string        // of the newest request for JetStream's API
+	gets          chan struct{} // has a token for each get that runs beside the reader; nil before the first
 	acks          ackPublisher  // acknowledgements; used by the writer
 }
 
