@@ -12,20 +12,59 @@ import (
 // openRecords holds the open records of a partition by offset. It is a map of short arrays, because most accesses are to the
 // neighbour of the last one.
 type openRecords struct {
-	chunks map[record.Offset]*openChunk // by offset / chunkRecords
-	last   *openChunk                   // that was used last, or nil
-	lastAt record.Offset                // its key
-	count  int
-	unsent int                 // records without a delivery
-	closed func(record.Offset) // may be nil
+	chunks   map[record.Offset]*openChunk // by offset / chunkRecords
+	last     *openChunk                   // that was used last, or nil
+	lastAt   record.Offset                // its key
+	count    int
+	unsent   int                 // records without a delivery
+	repeated int                 // records with several deliveries
+	closed   func(record.Offset) // may be nil
 }
 
 // chunkRecords is the number of records in a chunk. With larger chunks, records that stay open alone would cost much memory.
 const chunkRecords = 32
 
 type openChunk struct {
-	used    uint32 // bit i: records[i] exists
+	used    uint32       // bit i: records[i] exists
+	summary chunkSummary // see summarize
 	records [chunkRecords]openRecord
+}
+
+// chunkSummary describes the deliveries of the records in a chunk. Its masks are like openChunk.used.
+type chunkSummary struct {
+	isValid    bool
+	unsent     uint32 // records without a delivery
+	unnumbered uint32 // delivered records whose first delivery has no number
+	first      uint64 // lowest number of a first delivery among the other records; 0: there are none
+}
+
+// summarize returns the summary of a chunk, and computes it if the chunk has changed.
+func (c *openChunk) summarize() chunkSummary {
+	if c.summary.isValid {
+		return c.summary
+	}
+	s := chunkSummary{isValid: true}
+	for used := c.used; used != 0; used &= used - 1 {
+		i := bits.TrailingZeros32(used)
+		switch o := &c.records[i]; {
+		case o.attempts == 0:
+			s.unsent |= 1 << i
+		case o.first == 0:
+			s.unnumbered |= 1 << i
+		case s.first == 0 || o.first < s.first:
+			s.first = o.first
+		}
+	}
+	c.summary = s
+	return s
+}
+
+// appendOffsets appends the offsets of the records that a mask selects in the chunk with the key at.
+func appendOffsets(dst []record.Offset, at record.Offset, mask uint32) []record.Offset {
+	for ; mask != 0; mask &= mask - 1 {
+		dst = append(dst, at*chunkRecords+record.Offset(bits.TrailingZeros32(mask)))
+	}
+	return dst
 }
 
 // freeChunks has chunks without records.
@@ -65,13 +104,21 @@ func (r *openRecords) set(off record.Offset, o openRecord) {
 	if c.used&(1<<i) == 0 {
 		c.used |= 1 << i
 		r.count++
-	} else if c.records[i].attempts == 0 {
-		r.unsent--
+	} else {
+		r.countAttempts(c.records[i].attempts, -1)
 	}
-	if o.attempts == 0 {
-		r.unsent++
-	}
+	r.countAttempts(o.attempts, 1)
 	c.records[i] = o
+	c.summary.isValid = false
+}
+
+// countAttempts adds n records with a number of deliveries to the counters.
+func (r *openRecords) countAttempts(attempts, n int) {
+	if attempts == 0 {
+		r.unsent += n
+	} else if attempts > 1 {
+		r.repeated += n
+	}
 }
 
 func (r *openRecords) remove(off record.Offset) {
@@ -83,9 +130,8 @@ func (r *openRecords) remove(off record.Offset) {
 	}
 	c.used &^= 1 << i
 	r.count--
-	if c.records[i].attempts == 0 {
-		r.unsent--
-	}
+	r.countAttempts(c.records[i].attempts, -1)
+	c.summary.isValid = false
 	if r.closed != nil {
 		r.closed(off)
 	}
@@ -100,9 +146,7 @@ func (r *openRecords) remove(off record.Offset) {
 func (r *openRecords) offsets() []record.Offset {
 	all := make([]record.Offset, 0, r.count)
 	for _, at := range slices.Sorted(maps.Keys(r.chunks)) {
-		for used := r.chunks[at].used; used != 0; used &= used - 1 {
-			all = append(all, at*chunkRecords+record.Offset(bits.TrailingZeros32(used)))
-		}
+		all = appendOffsets(all, at, r.chunks[at].used)
 	}
 	return all
 }
@@ -125,6 +169,17 @@ func (r *Records) Open() int { return r.open.count }
 
 // OpenOffsets returns these records, ascending.
 func (r *Records) OpenOffsets() []record.Offset { return r.open.offsets() }
+
+// OpenFrom returns the open records from an offset on, ascending.
+func (r *Records) OpenFrom(from record.Offset) (all []record.Offset) {
+	for at, c := range r.open.chunks {
+		if below := max(from-at*chunkRecords, 0); below < chunkRecords {
+			all = appendOffsets(all, at, c.used>>below<<below)
+		}
+	}
+	slices.Sort(all)
+	return all
+}
 
 // Unsent returns how many open records were not delivered.
 func (r *Records) Unsent() int { return r.open.unsent }

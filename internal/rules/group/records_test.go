@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"testing"
 	"time"
@@ -189,6 +190,56 @@ func (w *walk) check() {
 	}
 }
 
+// checkCounts compares the counters and summaries with a walk over all open records.
+func (w *walk) checkCounts() {
+	r := w.r
+	want := Deliveries{Next: r.NextNew()}
+	redelivered := 0
+	from := record.Offset(w.rnd.IntN(len(w.keys)))
+	var later []record.Offset
+	for _, off := range r.OpenOffsets() {
+		o, _ := r.open.get(off)
+		if o.attempts > 1 {
+			redelivered++
+		}
+		if off >= from {
+			later = append(later, off)
+		}
+		if o.attempts > 0 || off < r.DeliveredBefore() {
+			want.Delivered++
+			want.Since = max(want.Since, r.deliveriesSince(off, o.first))
+		} else {
+			want.Undelivered++
+			want.Unsent = want.Unsent.Add(Range{From: off, To: off + 1})
+			want.Next = min(want.Next, off)
+		}
+	}
+	if got := r.Deliveries(); !reflect.DeepEqual(got, want) || r.Redelivered() != redelivered || !slices.Equal(r.OpenFrom(from), later) {
+		w.Fatalf("got %+v, %d and %v, want %+v, %d and %v", got, r.Redelivered(), r.OpenFrom(from), want, redelivered, later)
+	}
+}
+
+func TestDeliveriesEqualARecountAfterARestart(t *testing.T) {
+	w := walk{T: t, rnd: rand.New(rand.NewPCG(1, 7)), keys: make([]uint64, 200), now: time.Unix(1000, 0)}
+	w.r = NewRecords(Rules{Explicit: true}, &w.members, 0, Ranges{{From: 150, To: 151}})
+	w.members.Add(1)
+	stored := make(map[record.Offset]Retry)
+	for range 60 {
+		stored[record.Offset(w.rnd.IntN(150))] = Retry{Attempts: 1 + w.rnd.IntN(2), Until: w.now.Add(time.Hour), Phase: PhaseWaiting}
+	}
+	w.r.SetRetries(stored)
+	for off := range record.Offset(len(w.keys)) {
+		w.checkCounts()
+		if w.r.Read(off, 0) && w.rnd.IntN(4) > 0 {
+			w.r.Deliver(w.now, off, 1)
+		}
+	}
+	for _, off := range w.rnd.Perm(len(w.keys)) {
+		w.r.Ack(record.Offset(off))
+		w.checkCounts()
+	}
+}
+
 func TestRecordsRandomWalks(t *testing.T) {
 	for seed := range uint64(200) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -209,6 +260,7 @@ func TestRecordsRandomWalks(t *testing.T) {
 			for range 400 {
 				w.step()
 				w.check()
+				w.checkCounts()
 			}
 			for range 10 * len(w.keys) { // everybody works now
 				for w.deliver() {

@@ -2,6 +2,7 @@ package group
 
 import (
 	"maps"
+	"math/bits"
 	"slices"
 	"time"
 
@@ -184,17 +185,25 @@ type Deliveries struct {
 	Since       uint64        // deliveries of the group from the first one of any of these records on
 }
 
-// Deliveries counts the records that were read and are not done.
+// Deliveries counts the records that were read and are not done. Of the delivered records, it visits only summaries.
 func (r *Records) Deliveries() Deliveries {
 	d := Deliveries{Next: r.NextNew()}
-	for _, off := range r.open.offsets() {
-		if o, _ := r.open.get(off); o.attempts > 0 || off < r.DeliveredBefore() {
-			d.Delivered++
-			if o.first == 0 { // the number of its first delivery is not stored, so this assumes one for each later offset
-				d.Since = max(d.Since, r.members.deliveries+uint64(max(r.reached-off, 0)))
-			} else {
-				d.Since = max(d.Since, r.members.deliveries-o.first+1)
-			}
+	var unsent []record.Offset
+	for at, c := range r.open.chunks {
+		s := c.summarize()
+		unsent = appendOffsets(unsent, at, s.unsent)
+		if s.first != 0 {
+			d.Since = max(d.Since, r.deliveriesSince(0, s.first))
+		}
+		if s.unnumbered != 0 {
+			d.Since = max(d.Since, r.deliveriesSince(at*chunkRecords+record.Offset(bits.TrailingZeros32(s.unnumbered)), 0))
+		}
+	}
+	slices.Sort(unsent)
+	for _, off := range unsent {
+		if off < r.DeliveredBefore() {
+			o, _ := r.open.get(off)
+			d.Since = max(d.Since, r.deliveriesSince(off, o.first))
 			continue
 		}
 		d.Undelivered++
@@ -203,16 +212,18 @@ func (r *Records) Deliveries() Deliveries {
 		}
 		d.Next = min(d.Next, off)
 	}
+	d.Delivered = r.open.count - d.Undelivered
 	return d
 }
 
-// Redelivered returns how many records were delivered more than once and are not done.
-func (r *Records) Redelivered() int {
-	n := 0
-	for _, off := range r.open.offsets() {
-		if o, _ := r.open.get(off); o.attempts > 1 {
-			n++
-		}
+// deliveriesSince returns the deliveries of the group from the first delivery of a record on, which has the number first. That
+// number is not stored, so it can be 0. The result then assumes one delivery for each later offset.
+func (r *Records) deliveriesSince(off record.Offset, first uint64) uint64 {
+	if first == 0 {
+		return r.members.deliveries + uint64(max(r.reached-off, 0))
 	}
-	return n
+	return r.members.deliveries - first + 1
 }
+
+// Redelivered returns how many records were delivered more than once and are not done.
+func (r *Records) Redelivered() int { return r.open.repeated }

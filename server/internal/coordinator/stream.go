@@ -295,9 +295,9 @@ func (g *Group) readProgress() (c Progress, rest []unread) {
 		c.Pending += int64(open.Undelivered)
 		if log != nil {
 			nextNew := max(next, min(p.records.NextNew(), log.ReadBound()))
-			counted := slices.Clone(p.records.DoneAbove())
-			for _, off := range p.records.OpenOffsets() { // those of an earlier term may be after next
-				if off >= next && !group.IsSpare(off) {
+			counted := slices.Clone(p.records.DoneAbove().EndingAfter(next))
+			for _, off := range p.records.OpenFrom(next) { // those of an earlier term may be after next
+				if !group.IsSpare(off) {
 					counted = counted.Add(group.Range{From: off, To: off + 1})
 				}
 			}
