@@ -47,6 +47,11 @@ func (rm *Removals) visible() *removal.Set {
 	return &rm.shown.Set
 }
 
+// RangesSince works like removal.Feed.RangesSince for the set that Partition.Removed returns.
+func (rm *Removals) RangesSince(p removal.Position) (ranges []removal.Range, now removal.Position, ok bool) {
+	return rm.shown.RangesSince(p)
+}
+
 // ForGood returns the removals that this broker's replica has stored, or nil without Partition.HasRemovals.
 func (rm *Removals) ForGood() *removal.Set {
 	if !rm.inUse.Load() {

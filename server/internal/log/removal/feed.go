@@ -136,16 +136,33 @@ func (f *Feed) Since(dst []byte, p Position) []byte {
 	if p == f.at {
 		return dst
 	}
-	if !f.at.Includes(p) || f.at.Count-p.Count > uint64(len(f.recent)) {
+	ranges, ok := f.rangesSinceLocked(p)
+	if !ok {
 		return f.appendWholeLocked(dst)
 	}
 	dst = append(f.at.Append(dst), updateRanges)
 	var previous record.Offset
-	for _, r := range f.recent[len(f.recent)-int(f.at.Count-p.Count):] {
+	for _, r := range ranges {
 		dst = binary.AppendVarint(binary.AppendVarint(dst, int64(r.From-previous)), int64(r.To-r.From))
 		previous = r.To
 	}
 	return dst
+}
+
+// RangesSince returns the ranges that were added after a position, and the present position. It returns false if the Feed
+// does not continue that position, or has dropped some of these ranges.
+func (f *Feed) RangesSince(p Position) (ranges []Range, now Position, ok bool) {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	ranges, ok = f.rangesSinceLocked(p)
+	return slices.Clone(ranges), f.at, ok
+}
+
+func (f *Feed) rangesSinceLocked(p Position) ([]Range, bool) {
+	if !f.at.Includes(p) || f.at.Count-p.Count > uint64(len(f.recent)) {
+		return nil, false
+	}
+	return f.recent[len(f.recent)-int(f.at.Count-p.Count):], true
 }
 
 // Update is Since with a result that is never empty. So Apply fails if the copy has left that position meanwhile.

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"sync"
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/internal/system/logio"
@@ -54,8 +53,8 @@ type Index struct {
 	used        atomic.Bool          // since look was called
 	evicted     atomic.Int64         // see floor
 
-	mu      sync.Mutex
-	readers map[readerKey]*Reader // idle Readers of Count; at most readersMax
+	pool   readerPool
+	census atomic.Pointer[census] // nil: the subjects were not counted lately, or this is not the first partition
 
 	lookState
 }
@@ -80,6 +79,10 @@ const (
 // look is called from time to time. It indexes new records if the index is followed, removes files of deleted records,
 // and releases the memory of an index that is not used.
 func (x *Index) look(ctx context.Context) error {
+	x.pool.tick()
+	if c := x.census.Load(); c != nil && c.idle.Add(1) >= idleTicks {
+		x.census.CompareAndSwap(c, nil)
+	}
 	end := x.part.ReadBound()
 	busy := end-x.known >= busyRecords && end-x.indexed < behindMax
 	x.known = end
@@ -115,9 +118,6 @@ func (x *Index) release(ctx context.Context) error {
 		return nil
 	}
 	x.tail.Store(nil)
-	x.mu.Lock()
-	x.readers = nil
-	x.mu.Unlock()
 	return x.save(ctx, t)
 }
 
@@ -284,7 +284,7 @@ func (x *Index) refresh(ctx context.Context) (*tail, error) {
 	cleaned := x.cleanedNow()
 	switch {
 	case t == nil || cleaned != x.cleaned.Load():
-		if cleaned != x.cleaned.Load() {
+		if cut || cleaned != x.cleaned.Load() {
 			x.cuts++
 		}
 		err := x.followCleaner(cleaned)

@@ -165,6 +165,15 @@ func (w *world) check() error {
 	if err != nil || ok != (len(want) > 0) || ok && off != want[len(want)-1] {
 		return fmt.Errorf("%s: last record %d, %t, %v, want the end of %v", pattern, off, ok, err, want)
 	}
+	if off := start + w.rand.IntN(len(w.subjects)-start+1); off < len(w.subjects) {
+		if got, err := r.Selects(ctx, record.Offset(off)); err != nil || got != address.Match(pattern, w.subjects[off]) {
+			return fmt.Errorf("%s selects %s: got %t, %v", pattern, w.subjects[off], got, err)
+		}
+	}
+	distinct := len(slices.Compact(slices.Sorted(slices.Values(w.subjects[start:]))))
+	if n, _, err := w.set.CountSubjects(ctx, []*commitlog.Partition{w.part}); err != nil || n != distinct {
+		return fmt.Errorf("%d subjects, %v, want %d", n, err, distinct)
+	}
 	return w.checkLatest(pattern, want)
 }
 
@@ -245,6 +254,31 @@ func TestReadersFollowAWriter(t *testing.T) {
 	}
 	if err := readers.Wait(); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestTailSelectsTheSameSubjectsBeforeAndAfterSorting(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 1))
+	recent := &tail{numbers: make(map[string]int32)}
+	for off := range record.Offset(300) {
+		subject := []string{"a.%d", "a.0.%d", "ab.%d", "b.%d.x", "a%d"}[random.IntN(5)]
+		if subject = fmt.Sprintf(subject, random.IntN(30)); off == 100 {
+			subject = subjectlist.Damaged
+		}
+		recent.add([]byte(subject), off)
+		f := subjectlist.NewFilter([]string{"a.*", "b.>", "a.0.*", "a1", "ab.1", "a.1", "c.*"}[random.IntN(3):][:1+random.IntN(5)])
+		var want []int32
+		for n, s := range recent.subjects {
+			if subjectlist.Matches(f, s.name) {
+				want = append(want, int32(n))
+			}
+		}
+		if got := recent.selectLocked(f); !slices.Equal(got, want) {
+			t.Fatalf("%v: got %v, want %v", f, got, want)
+		}
+	}
+	if len(recent.sorted) == 0 {
+		t.Error("the subjects were never sorted")
 	}
 }
 

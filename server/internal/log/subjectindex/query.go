@@ -5,41 +5,17 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectlist"
 )
 
-// readersMax is the number of Readers that Count keeps. One that selects most records needs 1 MB.
-const readersMax = 16
-
-// readerKey is what a Reader selects.
-type readerKey struct {
-	patterns string
-	latest   *Latest
-}
-
-// Count works like Reader.Count. It remembers the results for the last patterns, because monitoring programs repeat their
-// requests.
+// Count works like Reader.Count, with a borrowed Reader.
 func (x *Index) Count(ctx context.Context, patterns []string, latest *Latest, from record.Offset) (int64, error) {
-	key := readerKey{strings.Join(patterns, ","), latest}
-	x.mu.Lock()
-	r := x.readers[key]
-	delete(x.readers, key) // no other caller may use it now
-	x.mu.Unlock()
-	if r == nil {
-		r = x.NewLatestReader(patterns, latest)
-	}
-	n, err := r.Count(ctx, from)
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.readers == nil || len(x.readers) >= readersMax {
-		x.readers = make(map[readerKey]*Reader)
-	}
-	x.readers[key] = r
-	return n, err
+	r := x.Borrow(patterns, latest)
+	defer r.Release()
+	return r.Count(ctx, from)
 }
 
 // Subjects returns the number of stored records of each subject that matches a pattern. If there are more than limit
@@ -138,9 +114,17 @@ func (x *Index) LastBelow(ctx context.Context, subject []byte, end record.Offset
 	}
 }
 
+// rangeVisitor receives a subject and its records in a range, like a subjectlist.Visitor.
+type rangeVisitor func(s span, subject []byte, records []uint32) (more bool)
+
 // each calls visit for the selected subjects of each range, from the newest to the oldest one, and ends after a range
 // in which visit has returned false. It leaves out the records in removed.
-func (x *Index) each(ctx context.Context, f subjectlist.Filter, removed *removal.Set, visit func(s span, subject []byte, records []uint32) bool) error {
+func (x *Index) each(ctx context.Context, f subjectlist.Filter, removed *removal.Set, visit rangeVisitor) error {
+	return x.eachFrom(ctx, f, 0, removed, visit)
+}
+
+// eachFrom works like each, but may leave out the records below an offset.
+func (x *Index) eachFrom(ctx context.Context, f subjectlist.Filter, from record.Offset, removed *removal.Set, visit rangeVisitor) error {
 	t, err := x.catchUp(ctx)
 	if err != nil {
 		return err
@@ -157,8 +141,8 @@ func (x *Index) each(ctx context.Context, f subjectlist.Filter, removed *removal
 			more = (len(records) == 0 || visit(s, subject, records)) && more
 		}
 	}
-	t.find(f, in(t.span))
-	for s := t.span; more && s.base > max(x.start(), floor); {
+	t.find(f, from, in(t.span))
+	for s := t.span; more && s.base > max(x.start(), floor, from); {
 		if s = x.rangeOf(s.base - 1); x.part.Removed().Live(s.base, s.end) == 0 {
 			continue
 		}
@@ -169,7 +153,7 @@ func (x *Index) each(ctx context.Context, f subjectlist.Filter, removed *removal
 	switch {
 	case x.floor() != floor:
 		return errMoved
-	case !more:
+	case !more || from >= floor:
 		return nil
 	}
 	return x.eachUploaded(ctx, f, floor, visit)

@@ -18,7 +18,8 @@ import (
 type Reader struct {
 	index  *Index
 	filter subjectlist.Filter
-	latest *Latest // nil: the filter alone selects
+	latest *Latest   // nil: the filter alone selects
+	key    readerKey // set by Borrow
 
 	tail   span                  // the newest range at the last call
 	id     uint64                // of the tail; a pointer would keep its memory
@@ -57,6 +58,18 @@ func (x *Index) NewLatestReader(patterns []string, latest *Latest) *Reader {
 // Next returns the first selected record at or after from and below the high watermark, and false if there is none. It
 // also returns damaged records, whose subject is not known, so that the caller reads and reports them.
 func (r *Reader) Next(ctx context.Context, from record.Offset) (off record.Offset, ok bool, err error) {
+	return r.nextWithout(ctx, from, r.index.part.Removed)
+}
+
+// Selects reports whether the patterns select the record at an offset, even if it is removed. Unlike Next, it does not
+// walk over the removed records that follow.
+func (r *Reader) Selects(ctx context.Context, off record.Offset) (bool, error) {
+	next, ok, err := r.nextWithout(ctx, off, func() *removal.Set { return nil })
+	return ok && next == off, err
+}
+
+// nextWithout implements Next. removals returns the records to leave out.
+func (r *Reader) nextWithout(ctx context.Context, from record.Offset, removals func() *removal.Set) (off record.Offset, ok bool, err error) {
 	if err := r.latest.load(ctx, r.index, r.filter); err != nil {
 		return 0, false, err
 	}
@@ -64,7 +77,7 @@ func (r *Reader) Next(ctx context.Context, from record.Offset) (off record.Offse
 		t, complete := r.index.newest()
 		if t != nil {
 			r.use(t)
-			removed := r.index.part.Removed()
+			removed := removals()
 			if off, ok, err = r.next(ctx, removed.Next(max(from, 0))); ok && removed.Has(off) {
 				from = off + 1
 				continue

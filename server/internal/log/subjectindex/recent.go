@@ -20,11 +20,8 @@ func (x *Index) Recent(ctx context.Context, from record.Offset) (subjects []stri
 	if from < max(t.base, x.floor()) || from > t.read() {
 		return nil, 0, false
 	}
-	first := min(int(from-t.base), len(t.records))
-	for _, r := range t.records[first:] {
-		if r.subject >= 0 && int(r.older) < first {
-			subjects = append(subjects, t.subjects[r.subject].name)
-		}
+	for _, n := range t.subjectsFromLocked(int32(min(int(from-t.base), len(t.records)))) {
+		subjects = append(subjects, t.subjects[n].name)
 	}
 	return subjects, t.read(), !slices.Contains(subjects, subjectlist.Damaged)
 }

@@ -15,6 +15,9 @@
 // subjectindex reads the logs of topics that record subjects, soon after the records are written. Its files below index
 // say which records have a subject. Each covers 262,144 offsets. Searches leave removed records out, and counts
 // intersect bitmaps (removal.Tally). A log that was compacted by keys is indexed again.
+//
+// Repeated requests continue the work of earlier ones: counts and queues borrow their Readers from a pool (pool.go), and
+// the number of subjects follows the new and the deleted records (census.go). Both are kept only in memory, while in use.
 package subjectindex
 
 import (

@@ -28,7 +28,8 @@ type tail struct {
 	subjects []tailSubject // by number
 	last     int32         // subject of the newest record
 	records  []tailRecord  // by offset - base
-	sorted   []int32       // the first subjects in the order of their names; only pages need it
+	sorted   []int32       // the first subjects in the order of their names, for pages and prefixes
+	scans    int           // searches for prefixes that have visited the subjects after sorted
 }
 
 type tailSubject struct {
@@ -104,15 +105,35 @@ func (t *tail) appendRecords(dst []uint32, subject, from int32) []uint32 {
 	return dst
 }
 
-// find calls visit for each subject that f selects.
-func (t *tail) find(f subjectlist.Filter, visit subjectlist.Visitor) {
+// find calls visit for each subject that f selects, with its records from an offset on.
+func (t *tail) find(f subjectlist.Filter, from record.Offset, visit subjectlist.Visitor) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var records []uint32
-	for _, n := range t.selectLocked(f) {
-		records = t.appendRecords(records[:0], n, 0)
-		visit([]byte(t.subjects[n].name), records)
+	first := int32(min(max(from-t.base, 0), record.Offset(len(t.records))))
+	var numbers []int32
+	if f == nil && len(t.records[first:]) < len(t.subjects) {
+		numbers = t.subjectsFromLocked(first)
+	} else {
+		numbers = t.selectLocked(f)
 	}
+	var name []byte
+	var records []uint32
+	for _, n := range numbers {
+		if records = t.appendRecords(records[:0], n, first); len(records) > 0 {
+			name = append(name[:0], t.subjects[n].name...)
+			visit(name, records)
+		}
+	}
+}
+
+// subjectsFromLocked returns the numbers of the subjects that have a record from a place on.
+func (t *tail) subjectsFromLocked(first int32) (numbers []int32) {
+	for _, r := range t.records[first:] {
+		if r.subject >= 0 && r.older < first {
+			numbers = append(numbers, r.subject)
+		}
+	}
+	return numbers
 }
 
 // selectLocked returns the numbers of the subjects that f selects.
@@ -159,6 +180,10 @@ func (t *tail) appendSelectedLocked(dst []int32, f subjectlist.Filter, from int)
 		return dst
 	}
 	if f.IsWild() {
+		if from == 0 && f.HasPrefixes() {
+			dst = t.appendSortedLocked(dst, f)
+			from = len(t.sorted)
+		}
 		for n := from; n < len(t.subjects); n++ {
 			if subjectlist.Matches(f, t.subjects[n].name) {
 				dst = append(dst, int32(n))
@@ -178,6 +203,36 @@ func (t *tail) appendSelectedLocked(dst []int32, f subjectlist.Filter, from int)
 	}
 	slices.Sort(dst[old:])
 	return dst[:old+len(slices.Compact(dst[old:]))]
+}
+
+// sortScans is the number of scans that take about as long as sorting the subjects. So a rare search does not sort.
+const sortScans = 16
+
+// appendSortedLocked works like appendSelectedLocked for the subjects in sorted, which it may extend first. It visits only the
+// subjects with the prefixes of f.
+func (t *tail) appendSortedLocked(dst []int32, f subjectlist.Filter) []int32 {
+	t.scans++
+	if t.scans >= sortScans {
+		t.scans = 0
+		t.sortLocked()
+	}
+	old := len(dst)
+	if len(t.sorted) > 0 && t.subjects[t.sorted[0]].name == subjectlist.Damaged {
+		dst = append(dst, t.sorted[0])
+	}
+	for prefix := range f.Prefixes {
+		for _, n := range t.sorted[t.placeOf(t.sorted, prefix):] {
+			name := t.subjects[n].name
+			if !strings.HasPrefix(name, prefix) {
+				break
+			}
+			if subjectlist.Matches(f, name) {
+				dst = append(dst, n)
+			}
+		}
+	}
+	slices.Sort(dst[old:])
+	return dst
 }
 
 // selection holds the records of a tail that a filter selects.

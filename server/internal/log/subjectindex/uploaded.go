@@ -22,7 +22,7 @@ func (x *Index) uploaded(ctx context.Context, off record.Offset, f subjectlist.F
 }
 
 // eachUploaded continues Index.each below end.
-func (x *Index) eachUploaded(ctx context.Context, f subjectlist.Filter, end record.Offset, visit func(span, []byte, []uint32) bool) error {
+func (x *Index) eachUploaded(ctx context.Context, f subjectlist.Filter, end record.Offset, visit rangeVisitor) error {
 	more := true
 	for ahead := 0; more && end > x.start(); ahead-- {
 		found, err := x.uploaded(tier.WithPatience(ctx, 0), end-1, f, ahead) // a retry would begin again

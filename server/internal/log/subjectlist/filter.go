@@ -90,6 +90,18 @@ func (f Filter) IsWild() bool {
 	return f == nil || slices.ContainsFunc(f, func(p pattern) bool { return p.wild })
 }
 
+// HasPrefixes reports whether f has patterns, and none of them begins with a wildcard.
+func (f Filter) HasPrefixes() bool { return len(f) > 0 && f[0].prefix != "" }
+
+// Prefixes yields texts of which exactly one begins each subject that the patterns select.
+func (f Filter) Prefixes(yield func(string) bool) {
+	for i := range f {
+		if f[i].back == 0 && !yield(f[i].prefix) {
+			return
+		}
+	}
+}
+
 // Matches reports whether f selects a subject.
 func Matches[S string | []byte](f Filter, subject S) bool {
 	if f == nil || len(subject) == 0 {

@@ -70,3 +70,42 @@ func TestAllBrokersNameTheSameLeadersBeforeAndAfterAFailover(t *testing.T) {
 		check(c.Others(leader))
 	})
 }
+
+func TestNumberOfSubjectsFollowsDeletionsAcrossAFailover(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		js, stream := scenario.CreateStream(t, c.Brokers[0], jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}, Replicas: 3})
+		scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{Durable: "c"})
+		running := c.Brokers
+		check := func(want int) {
+			t.Helper()
+			for _, b := range running {
+				stream, _ := scenario.Reopen(t, b, "S", "c")
+				counted := stream.CachedInfo().State.NumSubjects
+				listed, err := stream.Info(t.Context(), jetstream.WithSubjectFilter(">"))
+				scenario.Must(t, err)
+				if int(counted) != want || len(listed.State.Subjects) != want {
+					t.Errorf("broker %d counts %d subjects and lists %v, want %d", b.ID, counted, listed.State.Subjects, want)
+				}
+			}
+		}
+		for _, letter := range "abacdcbe" {
+			scenario.Publish(t, js, "s."+string(letter), "x")
+		}
+		check(5)
+		scenario.Must(t, stream.DeleteMsg(t.Context(), 3))
+		check(5)
+		scenario.Must(t, stream.DeleteMsg(t.Context(), 5))
+		check(4)
+		leader := c.Broker(c.WaitInSync("S")[0].Leader)
+		leader.Kill()
+		running = c.Others(leader)
+		harness.Eventually(t, "the stream has another leader", func() bool { return jszLeaders(t, running[0])[1] != "" })
+		check(4)
+		stream, _ = scenario.Reopen(t, running[0], "S", "c")
+		scenario.Must(t, stream.Purge(t.Context(), jetstream.WithPurgeSequence(3)))
+		check(3)
+		scenario.Must(t, stream.Purge(t.Context(), jetstream.WithPurgeSubject("s.c")))
+		check(2)
+	})
+}

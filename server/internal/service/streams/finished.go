@@ -179,6 +179,7 @@ func (s *Service) areOpenIn(ctx context.Context, t *broker.Topic, p extent, patt
 			if err != nil {
 				return false
 			}
+			defer j.release()
 			open = j.search()
 		}
 		if next, _, err := open.Next(ctx, off); err != nil || next != off {

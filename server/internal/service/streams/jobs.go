@@ -42,7 +42,7 @@ type reader struct {
 type size struct{ messages, bytes int64 }
 
 // openJobs returns the jobs as they are now. The extent must be older, so that all its records existed at one time.
-// With subjects, the result is valid only for the records that match one of these patterns.
+// With subjects, the result is valid only for the records that match one of these patterns. The caller must release it.
 func (s *Service) openJobs(ctx context.Context, t *broker.Topic, p extent, subjects ...string) (*jobs, error) {
 	truncations := p.log.Truncations()
 	groups, fault := s.role.opt.Groups.Readers(ctx, t, p.log.Name.ID, subjects...)
@@ -55,7 +55,7 @@ func (s *Service) openJobs(ctx context.Context, t *broker.Topic, p extent, subje
 	for _, r := range readings {
 		one := reader{done: r.Done, open: r.Open}
 		if r.Patterns != nil {
-			one.filter = s.index.Of(p.log).NewReader(r.Patterns)
+			one.filter = s.index.Of(p.log).Borrow(r.Patterns, nil)
 		}
 		j.readers, patterns, work = append(j.readers, one), append(patterns, r.Patterns...), work && r.Patterns != nil
 	}
@@ -63,9 +63,17 @@ func (s *Service) openJobs(ctx context.Context, t *broker.Topic, p extent, subje
 	case work && len(readings) == 0:
 		j.readers = []reader{{}}
 	case work:
-		j.selected = s.index.Of(p.log).NewReader(patterns)
+		j.selected = s.index.Of(p.log).Borrow(patterns, nil)
 	}
 	return j, nil
+}
+
+// release ends the use of j and of its searches.
+func (j *jobs) release() {
+	j.selected.Release()
+	for _, r := range j.readers {
+		r.filter.Release()
+	}
 }
 
 // next returns the first record in [from, end) that the group selects and has not acknowledged, or else end.
@@ -114,7 +122,7 @@ func (s search) Next(ctx context.Context, from record.Offset) (first record.Offs
 		first = min(first, s.ahead[i])
 	}
 	for from = s.removed.Next(from); s.selected != nil && from < first; from = s.removed.Next(from + 1) {
-		if off, ok, err := s.selected.Next(ctx, from); !ok || off != from {
+		if isSelected, err := s.selected.Selects(ctx, from); !isSelected {
 			return from, err == nil, err
 		}
 	}

@@ -166,6 +166,7 @@ func (s *Service) limit(ctx context.Context, t *broker.Topic, p extent) error {
 		if err != nil {
 			return err
 		}
+		defer jobs.release()
 		groups = jobs.groups
 		if finished, err = jobs.first(ctx); err != nil {
 			return err
@@ -242,6 +243,7 @@ func (s *Service) hasGaps(ctx context.Context, t *broker.Topic, p extent) bool {
 	if err != nil {
 		return true
 	}
+	defer jobs.release()
 	first, err := jobs.first(ctx)
 	if err != nil {
 		return true

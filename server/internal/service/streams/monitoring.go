@@ -12,12 +12,9 @@ const subjectsMonitored = 100_000
 
 // CountFewSubjects adds the number of subjects to the state of a topic, if that costs little.
 func (s *Service) CountFewSubjects(ctx context.Context, topic string, state *StreamState) {
-	t := s.broker.Topics().Lookup([]byte(topic))
-	if t == nil || !t.IsRecording() || state.NumSubjects > 0 || state.Messages == 0 || state.Messages > subjectsMonitored || hasEvicted(t) {
-		return
+	if t := s.broker.Topics().Lookup([]byte(topic)); t != nil {
+		_ = s.countSubjects(ctx, t, state, subjectsMonitored) // after a failure, the number is left out
 	}
-	subjects, _ := s.subjects(ctx, t, ">") // after a failure, the number is left out
-	state.NumSubjects = len(subjects)
 }
 
 // OfflineStream describes an offline stream of a cluster without a state and without a leader, as NATS lists it. The

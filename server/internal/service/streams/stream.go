@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
@@ -344,15 +345,33 @@ func (s *Service) StreamWithSubjects(ctx context.Context, c *service.Client, str
 	if fault != nil {
 		return info, fault
 	}
-	isCostly := info.State.Messages > subjectsCounted || hasEvicted(t)
-	if filter == "" && (!t.IsRecording() || info.State.NumSubjects > 0 || isCostly) {
-		return info, nil
+	if filter != "" {
+		info.State.Subjects, fault = s.subjects(ctx, t, filter)
+		info.State.NumSubjects = len(info.State.Subjects)
+		return info, fault
 	}
-	subjects, fault := s.subjects(ctx, t, cmp.Or(filter, ">"))
-	if info.State.NumSubjects = len(subjects); filter != "" {
-		info.State.Subjects = subjects
+	return info, s.countSubjects(ctx, t, &info.State, subjectsCounted)
+}
+
+// countSubjects sets the number of subjects, unless the state has it or the stream has more than messagesMax messages.
+func (s *Service) countSubjects(ctx context.Context, t *broker.Topic, state *StreamState, messagesMax int64) *Fault {
+	if !t.IsRecording() || state.NumSubjects > 0 || state.Messages == 0 || state.Messages > messagesMax || hasEvicted(t) {
+		return nil
 	}
-	return info, fault
+	logs := make([]*commitlog.Partition, t.Meta.Partitions) // reading the state has refreshed them
+	for id := range logs {
+		p, err := t.Partition(partition.ID(id))
+		if err != nil {
+			return offlineFault(err)
+		}
+		logs[id] = p
+	}
+	n, failed, err := s.index.CountSubjects(ctx, logs)
+	if err != nil {
+		return faultOf(cursor.ReadFailed(failed, err))
+	}
+	state.NumSubjects = n
+	return nil
 }
 
 // hasEvicted reports whether some messages of a stream are only in the bucket.
@@ -390,7 +409,8 @@ func (s *Service) StreamWithConsumers(ctx context.Context, c *service.Client,
 	return info, all, fault
 }
 
-// subjectsCounted is the size of the largest stream whose subjects are counted without being asked for. It takes 0.2 s.
+// subjectsCounted is the size of the largest stream whose subjects are counted without being asked for. It limits
+// the time of the first count, and the memory for later counts.
 const subjectsCounted = 1_000_000
 
 // Topics returns the sorted names of the topics that store a subject or pattern, or of all if it is empty. address.Fold
