@@ -171,7 +171,9 @@ func (j *jobs) sizeOf(r *record.Record) int64 {
 // first returns the first open record, or the end. All earlier records are finished.
 func (j *jobs) first(ctx context.Context) (record.Offset, error) {
 	first := j.end
-	err := j.each(ctx, j.start, j.selected != nil, func(off record.Offset, _ int64) bool { first = off; return false })
+	// No group selects an offset without a record, so it looks open until it is read. An exact stream removes such offsets.
+	read := j.selected != nil && (!j.log.HasRemovals() || j.log.MayHaveGaps(j.start))
+	err := j.each(ctx, j.start, read, func(off record.Offset, _ int64) bool { first = off; return false })
 	return first, err
 }
 

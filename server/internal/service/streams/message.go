@@ -300,11 +300,14 @@ func (s *Service) subjects(ctx context.Context, t *broker.Topic, pattern string)
 	if fault != nil {
 		return nil, fault
 	}
-	all := make(map[string]int64)
+	var all map[string]int64
 	for _, p := range partitions {
 		found, err := s.index.Of(p.log).Subjects(ctx, pattern, subjectsMax)
 		if err != nil {
 			return nil, faultOf(cursor.ReadFailed(p.log, err))
+		}
+		if len(found) > len(all) {
+			all, found = found, all
 		}
 		for subject, n := range found {
 			all[subject] += n

@@ -161,3 +161,20 @@ func TestDeleteMessageDistinguishesDelayedFromMissingMessages(t *testing.T) {
 		expect(t, fmt.Sprint("sequence ", seq), codeOf(f.s.DeleteMessage(t.Context(), f.local, "S", seq)), want)
 	}
 }
+
+func TestStateRemembersTheTimesOfItsFirstAndLastMessage(t *testing.T) {
+	f := withStream(t, "", "abc")
+	check := func(name string, first, last, remembered int) {
+		t.Helper()
+		for range 2 {
+			info, fault := f.s.describe(t.Context(), f.topic())
+			f.must(fault)
+			expect(t, name, []int{info.State.FirstTime.Second(), info.State.LastTime.Second(), len(f.s.role.tallies.times)}, []int{first, last, remembered})
+		}
+	}
+	check("at first", 1, 3, 2)
+	f.publish("d")
+	check("after a publish", 1, 4, 3)
+	f.must(f.s.DeleteMessage(t.Context(), f.local, "S", 1))
+	check("after a deletion", 2, 4, 4)
+}

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+	"weak"
 
-	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -113,12 +113,14 @@ type tallies struct {
 	mu sync.Mutex
 	of map[string]tally // by topic id and address
 
-	evictedTimes map[recordID]time.Time // so that a monitor does not repeat downloads
+	times map[recordID]time.Time // results of timeAt, which reads a whole batch and may have to download it
 }
 
+// recordID identifies a record. After a truncation, another record can have its offset.
 type recordID struct {
-	partition storage.Partition
-	offset    record.Offset
+	partition   weak.Pointer[commitlog.Partition] // a reopened partition counts its truncations anew
+	truncations uint64
+	offset      record.Offset
 }
 
 type tally struct {
@@ -162,8 +164,9 @@ func (all *tallies) count(ctx context.Context, t *broker.Topic, p *extent) (byte
 
 // timeAt returns the timestamp of the first record from an offset on, or the zero time if it cannot be read.
 func (all *tallies) timeAt(ctx context.Context, peeker *cursor.Peeker, p *commitlog.Partition, off record.Offset) time.Time {
+	id := recordID{weak.Make(p), p.Truncations(), off}
 	all.mu.Lock()
-	at, known := all.evictedTimes[recordID{p.Name, off}]
+	at, known := all.times[id]
 	all.mu.Unlock()
 	if known {
 		return at
@@ -175,13 +178,14 @@ func (all *tallies) timeAt(ctx context.Context, peeker *cursor.Peeker, p *commit
 	if ok, err := peeker.Peek(ctx, &from, &r); !ok || err != nil {
 		return time.Time{}
 	}
-	if from.Offset() <= p.Tiering().EvictedBelow() {
+	isLasting := from.Offset() == off+1 && !p.MayHaveGaps(off)
+	if isLasting || from.Offset() <= p.Tiering().EvictedBelow() {
 		all.mu.Lock()
 		defer all.mu.Unlock()
-		if all.evictedTimes == nil || len(all.evictedTimes) >= talliesMax {
-			all.evictedTimes = make(map[recordID]time.Time)
+		if all.times == nil || len(all.times) >= talliesMax {
+			all.times = make(map[recordID]time.Time)
 		}
-		all.evictedTimes[recordID{p.Name, off}] = timeOf(r.Timestamp)
+		all.times[id] = timeOf(r.Timestamp)
 	}
 	return timeOf(r.Timestamp)
 }
