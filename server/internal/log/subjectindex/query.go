@@ -70,6 +70,14 @@ func (x *Index) EachSubject(ctx context.Context, f subjectlist.Filter, visit fun
 // Last returns the newest record whose subject matches a pattern, and false if there is none.
 func (x *Index) Last(ctx context.Context, pattern string) (record.Offset, bool, error) {
 	f, removed := subjectlist.NewFilter([]string{pattern}), x.part.Removed()
+	t, err := x.catchUp(ctx)
+	if err != nil {
+		return 0, false, err
+	}
+	x.used.Store(true)
+	if off := t.newest(f); off >= x.indexedStart() && !removed.Has(off) { // the usual case needs no list of records
+		return off, true, nil
+	}
 	for before := record.Offset(-1); ; {
 		off, newest := record.Offset(-1), record.Offset(-1) // newest may be removed
 		err := x.each(ctx, f, nil, func(s span, subject []byte, records []uint32) bool {

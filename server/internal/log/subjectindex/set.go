@@ -16,8 +16,8 @@
 // say which records have a subject. Each covers 262,144 offsets. Searches leave removed records out, and counts
 // intersect bitmaps (removal.Tally). A log that was compacted by keys is indexed again.
 //
-// Repeated requests continue the work of earlier ones: counts and queues borrow their Readers from a pool (pool.go), and
-// the number of subjects follows the new and the deleted records (census.go). Both are kept only in memory, while in use.
+// Repeated requests continue the work of earlier ones: counts, gets and queues borrow their Readers from a pool (pool.go),
+// and the number of subjects follows the new and the deleted records (census.go). Both stay in memory only while in use.
 package subjectindex
 
 import (

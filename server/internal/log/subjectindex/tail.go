@@ -126,6 +126,19 @@ func (t *tail) find(f subjectlist.Filter, from record.Offset, visit subjectlist.
 	}
 }
 
+// newest returns the newest undamaged record that f selects, or -1.
+func (t *tail) newest(f subjectlist.Filter) record.Offset {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	off := record.Offset(-1)
+	for _, n := range t.selectLocked(f) {
+		if s := &t.subjects[n]; s.name != subjectlist.Damaged {
+			off = max(off, t.base+record.Offset(s.newest))
+		}
+	}
+	return off
+}
+
 // subjectsFromLocked returns the numbers of the subjects that have a record from a place on.
 func (t *tail) subjectsFromLocked(first int32) (numbers []int32) {
 	for _, r := range t.records[first:] {

@@ -244,7 +244,9 @@ func (s *Service) startOf(ctx context.Context, t *broker.Topic, c *ConsumerConfi
 		case at.Kind == address.Offset:
 			at.N = min(max(at.N, int64(groupreader.First(p))), int64(p.ReadBound()))
 		case at.Kind == address.LastN && len(c.filters()) > 0:
-			off, err := s.index.Of(p).NewReader(c.filters()).Newest(ctx, 1)
+			selected := s.index.Of(p).Borrow(c.filters(), nil)
+			off, err := selected.Newest(ctx, 1)
+			selected.Release()
 			if err != nil {
 				return nil, faultOf(cursor.ReadFailed(p, err))
 			}

@@ -100,13 +100,13 @@ func (s *Service) sendFollowing(ctx context.Context, t *broker.Topic, p extent, 
 	if fault != nil {
 		return fault
 	}
-	index := s.index.Of(p.log)
-	patterns := []string{cmp.Or(q.Next, ">")}
-	pending, err := index.Count(ctx, patterns, nil, from)
+	selected := s.index.Of(p.log).Borrow([]string{cmp.Or(q.Next, ">")}, nil)
+	defer selected.Release()
+	pending, err := selected.Count(ctx, from)
 	if err != nil {
 		return faultOf(cursor.ReadFailed(p.log, err))
 	}
-	for selected := index.NewReader(patterns); !out.isOver; {
+	for !out.isOver {
 		m, fault := s.nextSelected(ctx, t, p.log, selected, from)
 		if fault == ErrNoMessage && out.count > 0 {
 			out.end(0, "")
@@ -119,7 +119,7 @@ func (s *Service) sendFollowing(ctx context.Context, t *broker.Topic, p extent, 
 		from = jetstream.OffsetOf(m.Seq) + 1
 		out.send(ctx, &m, pending)
 	}
-	pending, err = index.Count(ctx, patterns, nil, from) // the stream may have changed
+	pending, err = selected.Count(ctx, from) // the stream may have changed
 	if err != nil {
 		return faultOf(cursor.ReadFailed(p.log, err))
 	}

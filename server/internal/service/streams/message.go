@@ -196,7 +196,9 @@ func (s *Service) following(ctx context.Context, t *broker.Topic, subject string
 	if err != nil {
 		return Message{}, faultOf(err)
 	}
-	return s.nextSelected(ctx, t, p, s.index.Of(p).NewReader([]string{subject}), jetstream.OffsetOf(seq))
+	selected := s.index.Of(p).Borrow([]string{subject}, nil)
+	defer selected.Release()
+	return s.nextSelected(ctx, t, p, selected, jetstream.OffsetOf(seq))
 }
 
 // nextSelected returns the first message from an offset on that a reader selects.
