@@ -127,6 +127,7 @@ func (s *sender) trimLocked(p *sharedPartition) {
 	if !s.isCheckedLocked(p) {
 		return
 	}
+	s.passUnselectedLocked(p)                             // first, because deleted records of other subjects must not count as skipped
 	if p.log.UsesTransactions() && !p.log.HasRemovals() { // it hides no record that was read
 		if s.api.name != "" {
 			s.trimRecordsLocked(p, p.log.Log().LogStart())

@@ -30,6 +30,9 @@ func (rp recordProgress) prepareFilter(ctx context.Context, patterns []string) (
 		g.mu.Unlock()
 		return func() {}, nil
 	}
+	for _, p := range s.parts.list { // the new filter does not apply to the records that a waiting client has not got
+		s.passUnselectedLocked(p)
+	}
 	s.positions.storing++
 	parts := slices.Clone(s.parts.list)
 	g.mu.Unlock()

@@ -21,6 +21,9 @@ func (s *sender) changedLocked(p *sharedPartition, now time.Time) {
 	if s.saving.due.IsZero() {
 		s.saving.due = now.Add(saveDelay)
 	}
+	if s.saving.isAtRest {
+		s.signal()
+	}
 }
 
 // saveLocked stores the progress of all partitions that have changed. done is called once, if it is not nil.

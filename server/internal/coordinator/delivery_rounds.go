@@ -69,7 +69,7 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition, turns *tier.Tu
 				from.Loaded = false
 				return
 			case from.Loaded:
-				p.watch.misses = 0
+				p.watch.noteRead(from.Offset-at < missGap)
 			case errors.Is(err, tier.ErrPending):
 				turns.Note(err)
 				p.extendPauseLocked(time.Now().Add(tier.TurnTime))
@@ -247,7 +247,7 @@ func (s *sender) passLocked(p *sharedPartition, from *groupreader.Reader, at rec
 		p.records.Remove(at)
 	case from.Cursor.Offset() > at: // there are no records, only marks
 		p.records.Pass(from.Cursor.Offset(), false)
-		p.watch.misses++
+		p.watch.noteRead(false)
 	default:
 		return false
 	}

@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -54,6 +55,7 @@ type saving struct {
 	waiting  []func(*errcode.Error) // for the next changes to be stored
 	ahead    storingAhead
 	sequence uint64 // value of replies.delivered in the newest entry
+	isAtRest bool   // the goroutine makes no checks, so a change must wake it
 }
 
 // replies is what deliveries and their reply subjects are made of, see subjectLocked.
@@ -172,7 +174,7 @@ const (
 	saveDelay = 10 * time.Millisecond
 	// saveRetry is the pause after progress could not be stored, for example while the disk is full.
 	saveRetry = time.Second
-	// checkEvery is how often members are checked for signs of life.
+	// checkEvery is how often members are checked for signs of life, unless the sender is at rest.
 	checkEvery = time.Second
 	// offlineRetry is the pause before an unreadable partition is tried again.
 	offlineRetry = time.Second
@@ -196,15 +198,39 @@ func (s *sender) run() {
 			continue
 		}
 		timer.Reset(time.Until(next))
-		select {
-		case <-s.wake:
-		case <-timer.C:
-		case <-ctx.Done():
-		}
+		s.await(ctx, timer)
 	}
 	s.group.mu.Lock()
 	defer s.group.mu.Unlock()
 	s.stopLocked()
+}
+
+// await returns when plan must be called again.
+func (s *sender) await(ctx context.Context, timer *time.Timer) {
+	for {
+		select {
+		case <-s.wake:
+		case <-ctx.Done():
+		case <-timer.C:
+			if s.saveAtRest() {
+				timer.Reset(restTime)
+				continue
+			}
+		}
+		return
+	}
+}
+
+// saveAtRest stores the progress of a sender at rest, and reports whether there was any. plan would also pass the newest
+// records of other subjects, and so always have more progress to store.
+func (s *sender) saveAtRest() bool {
+	s.group.mu.Lock()
+	defer s.group.mu.Unlock()
+	isDue := s.saving.isAtRest && !s.saving.due.IsZero()
+	if isDue {
+		s.saveLocked(nil)
+	}
+	return isDue
 }
 
 // plan runs the due work and returns the partitions that have something to deliver, and the time at which it must be
@@ -214,6 +240,7 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
+	s.saving.isAtRest = false
 	s.parts.releaseReplaced()
 	s.shares.endRoundLocked()
 	for _, m := range s.consumers {
@@ -260,34 +287,43 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 		s.checkLocked(now)
 		s.retryRestoredLocked()
 	}
-	next = s.checkAt
 	earlier := func(t time.Time) { next = earliest(next, t) }
 	earlier(s.group.dispatch.releaseLocked(s, now))
 	earlier(s.updateLocked(now))
 	s.members.Isolating = slices.ContainsFunc(s.parts.list, func(p *sharedPartition) bool {
 		return p.records.HasSuspects() && p.log != nil && !now.Before(p.pausedUntil)
 	})
-	work, wake := s.findWorkLocked(now)
+	work, wake, isFinished := s.findWorkLocked(now)
 	earlier(wake)
 	earlier(s.saving.due)
+	s.saving.isAtRest = isFinished && s.mayRestLocked()
+	if s.saving.isAtRest {
+		earlier(now.Add(restTime))
+	} else {
+		earlier(s.checkAt)
+	}
 	return work, next
 }
 
 // findWorkLocked returns the partitions that have something to deliver, and when that may change without an event, or zero.
-func (s *sender) findWorkLocked(now time.Time) (work []*sharedPartition, next time.Time) {
+// isFinished means that all records of all partitions are done.
+func (s *sender) findWorkLocked(now time.Time) (work []*sharedPartition, next time.Time, isFinished bool) {
 	g := s.group
 	earlier := func(t time.Time) { next = earliest(next, t) }
 	isStored := s.positions.isStartStoredLocked() && !s.saving.ahead.isInFlight // the start is stored before the first delivery
 	ready := isStored && !g.isFrozenLocked() && !g.env.isSuspended()
 	idle := ready
+	isFinished = ready
 	var unclaimed []*sharedPartition
 	room := !g.dispatch.isFullLocked(s)
 	for _, p := range s.parts.list {
 		if p.log == nil {
+			isFinished = false
 			continue
 		}
 		s.watchLocked(p)
 		_, _, ok := s.nextLocked(p)
+		isFinished = isFinished && !ok && p.records.Open() == 0 && s.isCheckedLocked(p)
 		ok = ok && !s.topics.skipsKeptLocked(p.name.Topic) // the group keeps its progress there, for a promotion of the copy
 		idle = idle && !ok
 		canSend := ok && ready && room && s.ownerHasRoomLocked(p)
@@ -316,7 +352,7 @@ func (s *sender) findWorkLocked(now time.Time) (work []*sharedPartition, next ti
 			}
 		}
 	}
-	return work, next
+	return work, next, isFinished
 }
 
 // earliest returns the earlier of two times, of which a zero time stands for never.

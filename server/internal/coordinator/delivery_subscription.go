@@ -234,6 +234,7 @@ func (m *Consumer) Fence(name, reason string) {
 	m.ownership = ownership{}
 	m.sender.members.Remove(m.id)
 	m.sender.releasePartitionsLocked(func(p *sharedPartition) bool { return p.owner == m })
+	m.sender.signal() // the goroutine ends with a deleted group
 	if m.confirming {
 		return
 	}

@@ -58,6 +58,7 @@ func (s *sender) saveInFlightLocked(done func(*errcode.Error)) (isSaving bool) {
 	now := time.Now()
 	isSaving = s.api.name != "" && s.saving.sequence != s.replies.delivered
 	for _, p := range s.parts.list {
+		s.passUnselectedLocked(p)
 		s.withdrawLocked(p, now)
 		if !p.isOrdered() {
 			p.records.CountInFlight()

@@ -3,29 +3,64 @@ package coordinator
 import (
 	"context"
 	"sync"
+	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/rules/group"
 	"github.com/trunkline-mq/trunkline/internal/rules/patterntree"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
 // A sender watches its logs, so each publish wakes it. A consumer whose filter rarely matches shares a subjectWatch with
-// the others instead, which wakes it only for its own subjects. It passes over the other records at its next check.
+// the others instead, which wakes it only for its own subjects.
+//
+// A sender checks its members and partitions every second, unless it is at rest: it belongs to a JetStream consumer that has
+// finished all its records. Then only the following events concern it, and each of them wakes it.
+//
+//	a new record, a truncation or a new leader      the watch of the log, or the subjectWatch
+//	a request, a subscriber, or a lifted refusal    Consumer.Progress
+//	a member joins or leaves, or a deletion         Consumer.Start, leaveLocked, Consumer.Fence
+//	other settings, a pause, or a new partition     alterLocked, Group.tick
+//	a seek or a redrive                             moveLocked, or the redrive itself
+//	progress to store, or a failure to store it     changedLocked, storeLocked
+//
+// A fence, a suspension and an unreadable log matter only when there is a record, which ends the rest. The position passes the
+// records of other subjects when it is needed (passUnselectedLocked), and after restTime at the latest.
 
-// missesMax is the number of reads in a row without a selected record, after which a consumer uses the subjectWatch.
-// That delays a delivery by one more goroutine.
-const missesMax = 3
+// restTime is how long a sender stays at rest without an event. It limits the age of the stored position.
+const restTime = 30 * time.Second
+
+// A subjectWatch delays a delivery by one more goroutine, so a consumer watches the log itself while most records match.
+const (
+	// scoreDirect is the logWatch.score from which a consumer watches the log itself.
+	scoreDirect = 2
+	// scoreMax makes such a consumer return to the subjectWatch after three misses in a row.
+	scoreMax = scoreDirect + 2
+	// missGap is the number of passed records before a selected record, from which that read counts as a miss.
+	missGap = 3
+)
 
 // logWatch is how a running sender watches one log.
 type logWatch struct {
-	misses int
-	filter string // with which it uses the subjectWatch; empty: it watches the log itself
-	stop   func() // nil: it does not watch
+	score  int            // recent reads with a selected record, minus the misses
+	filter string         // with which it uses the subjectWatch; empty: it watches the log itself
+	waiter *subjectWaiter // nil without a filter
+	stop   func()         // nil: it does not watch
+}
+
+// noteRead counts a read, or a pass over records without reading them.
+func (w *logWatch) noteRead(isHit bool) {
+	if isHit {
+		w.score = min(w.score+1, scoreMax)
+	} else {
+		w.score = max(w.score-1, 0)
+	}
 }
 
 // watchLocked makes new records of an open partition wake the goroutine. The caller looks for earlier ones afterwards.
 func (s *sender) watchLocked(p *sharedPartition) {
 	filter := ""
-	if s.api.name != "" && p.watch.misses >= missesMax && p.records.Open() == 0 { // a removal of open records must wake it
+	if s.api.name != "" && p.watch.score < scoreDirect && p.records.Open() == 0 { // a removal of open records must wake it
 		filter = s.filter.Text
 	}
 	if p.watch.stop != nil && p.watch.filter == filter {
@@ -35,9 +70,11 @@ func (s *sender) watchLocked(p *sharedPartition) {
 		defer p.watch.stop() // last, because a broker stops following a remote log without watchers
 	}
 	p.watch.filter = filter
+	p.watch.waiter = nil
 	log := p.log
 	if filter != "" {
-		p.watch.stop = s.group.env.watchSubjects(log, &subjectWaiter{s.filter.Patterns, s.signal})
+		p.watch.waiter = &subjectWaiter{patterns: s.filter.Patterns, wake: s.signal}
+		p.watch.stop = s.group.env.watchSubjects(log, p.watch.waiter)
 		return
 	}
 	log.Watch(s.wake)
@@ -52,10 +89,60 @@ func (w *logWatch) end() {
 	*w = logWatch{}
 }
 
-// subjectWaiter waits for records whose subjects match a pattern. It does not change.
+// mayRestLocked reports whether the members let the sender rest. Only the members for JetStream's clients need no checks.
+func (s *sender) mayRestLocked() bool {
+	for _, m := range s.consumers {
+		if m.waiter == nil || m.isShareSession {
+			return false
+		}
+	}
+	return s.api.name != ""
+}
+
+// passUnselectedLocked moves the position over the records for which the subjectWatch has not woken the sender. It does so only
+// if the goroutine would read them now, because a later filter may select them.
+func (s *sender) passUnselectedLocked(p *sharedPartition) {
+	if p.watch.waiter == nil || p.watch.filter != s.filter.Text || !s.followsLocked(p.name) {
+		return
+	}
+	for _, r := range s.group.env.watches.takeUnselected(p.watch.waiter, p.truncations) {
+		next := p.records.Next()
+		end := min(r.To, p.log.ReadBound())
+		if r.From <= next && next < end && s.isAskedLocked() {
+			p.records.Pass(end, false)
+			p.watch.noteRead(false)
+			s.changedLocked(p, time.Now())
+		}
+	}
+}
+
+// isAskedLocked reports whether a client waits for a record, and would get it now.
+func (s *sender) isAskedLocked() bool {
+	if !s.positions.isStartStoredLocked() || time.Now().Before(s.api.pauseEnd) || s.group.isFrozenLocked() {
+		return false
+	}
+	for _, m := range s.consumers {
+		if m.started && !m.left && (m.waiter == nil || m.waiter.Wants()) {
+			return true
+		}
+	}
+	return false
+}
+
+// subjectWaiter waits for records whose subjects match a pattern.
 type subjectWaiter struct {
-	patterns []string
-	wake     func() // must not block
+	patterns []string // immutable
+	wake     func()   // immutable; must not block
+
+	// Guarded by subjectWatches.mu.
+	watch   *subjectWatch
+	from    record.Offset // the watch has found no record for the waiter from here on
+	earlier group.Range   // offsets without such a record before the waiter was woken; empty after takeUnselected
+}
+
+// unselectedLocked returns the newest offsets at which the watch has found no record for the waiter.
+func (waiter *subjectWaiter) unselectedLocked() group.Range {
+	return group.Range{From: max(waiter.from, waiter.watch.seen.From), To: waiter.watch.seen.To}
 }
 
 // subjectWatches has a subjectWatch for each log with waiters.
@@ -66,8 +153,24 @@ type subjectWatches struct {
 
 // subjectWatch reads the subjects of a log's new records once for all waiters.
 type subjectWatch struct {
-	stop    func()
-	waiters patterntree.Tree[*subjectWaiter] // guarded by subjectWatches.mu
+	stop func()
+
+	// Guarded by subjectWatches.mu. Only the watch's goroutine changes logScan.
+	waiters patterntree.Tree[*subjectWaiter]
+	logScan
+}
+
+// logScan is how far a subjectWatch has read its log.
+type logScan struct {
+	seen        group.Range // offsets whose subjects were all compared with the waiters
+	truncations uint64      // of the log, when these offsets were read
+}
+
+// scanFromEnd returns a scan that begins after the records that a log has now.
+func scanFromEnd(log *commitlog.Partition) logScan {
+	truncations := log.Truncations() // first, so that a later truncation is noticed
+	end := log.ReadBound()
+	return logScan{group.Range{From: end, To: end}, truncations}
 }
 
 // watchSubjects wakes a waiter for each later record that it selects, and perhaps for others, until stop is called.
@@ -80,6 +183,8 @@ func (env *environment) watchSubjects(log *commitlog.Partition, waiter *subjectW
 		w = env.startSubjectWatch(log)
 		put(&all.byLog, log, w)
 	}
+	waiter.watch = w
+	waiter.from = w.seen.To
 	for _, pattern := range waiter.patterns {
 		w.waiters.Add(pattern, waiter)
 	}
@@ -100,12 +205,11 @@ func (env *environment) startSubjectWatch(log *commitlog.Partition) *subjectWatc
 	ctx, cancel := context.WithCancel(env.ctx)
 	changed := make(chan struct{}, 1)
 	log.Watch(changed)
-	w := &subjectWatch{stop: func() {
+	scan := scanFromEnd(log)
+	w := &subjectWatch{logScan: scan, stop: func() {
 		cancel()
 		log.Unwatch(changed)
 	}}
-	truncations := log.Truncations()
-	from := log.ReadBound()
 	env.tasks.Go(func() {
 		for {
 			select {
@@ -113,15 +217,17 @@ func (env *environment) startSubjectWatch(log *commitlog.Partition) *subjectWatc
 			case <-ctx.Done():
 				return
 			}
-			subjects, next, ok := env.subjects.Of(log).Recent(ctx, from)
-			wasTruncated := truncations != log.Truncations()
-			if !ok || wasTruncated {
+			subjects, next, ok := env.subjects.Of(log).Recent(ctx, scan.seen.To)
+			switch {
+			case !ok || scan.truncations != log.Truncations():
 				subjects = []string{">"} // the new subjects are unknown, so wake all waiters
-				truncations = log.Truncations()
-				next = log.ReadBound()
+				scan = scanFromEnd(log)
+			case scan.seen.To < log.Log().LogStart(): // records may have been deleted before they were indexed
+				scan.seen = group.Range{From: next, To: next}
+			default:
+				scan.seen.To = next
 			}
-			from = next
-			for waiter := range env.watches.selecting(w, subjects) {
+			for waiter := range env.watches.advance(w, scan, subjects) {
 				waiter.wake()
 			}
 		}
@@ -129,12 +235,34 @@ func (env *environment) startSubjectWatch(log *commitlog.Partition) *subjectWatc
 	return w
 }
 
-func (all *subjectWatches) selecting(w *subjectWatch, subjects []string) map[*subjectWaiter]bool {
+// advance moves a watch over records with these subjects, and returns the waiters that select one of them.
+func (all *subjectWatches) advance(w *subjectWatch, to logScan, subjects []string) map[*subjectWaiter]bool {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	found := make(map[*subjectWaiter]bool)
 	for _, subject := range subjects {
 		w.waiters.Collect(subject, found)
 	}
+	for waiter := range found {
+		switch {
+		case to.truncations != w.truncations:
+			waiter.earlier = group.Range{}
+		case waiter.earlier.From >= waiter.earlier.To:
+			waiter.earlier = waiter.unselectedLocked()
+		}
+		waiter.from = to.seen.To
+	}
+	w.logScan = to
 	return found
+}
+
+// takeUnselected returns ascending ranges without a record for a waiter, in a log with this number of truncations.
+func (all *subjectWatches) takeUnselected(waiter *subjectWaiter, truncations uint64) (ranges [2]group.Range) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if waiter.watch.truncations == truncations {
+		ranges = [2]group.Range{waiter.earlier, waiter.unselectedLocked()}
+	}
+	waiter.earlier = group.Range{}
+	return ranges
 }

@@ -53,8 +53,8 @@
 // holds the state of each record, and group.Consumers chooses the member. The outbox reports which records the socket
 // has accepted (outbox/receipt.go). With share=partitions the member is always the owner of the partition
 // (delivery_owner.go). group/pace.go adapts the window of a member to its speed, and group/suspects.go decides
-// whether a crash or timeout is the failure of a record. A publish does not wake the consumers that wait for other
-// subjects (delivery_wake.go). Records that are delivered out of order are kept in memory (delivery_cache.go).
+// whether a crash or timeout is the failure of a record. A consumer that has finished its records sleeps, also during
+// publishes to other subjects (delivery_wake.go). Records that are delivered out of order are kept in memory (delivery_cache.go).
 //
 // Acknowledgements are matched with their records by runs (delivery_runs.go). A new run and the last delivery to a JetStream client are
 // stored before records are sent (delivery_ahead.go), and the other deliveries in flight before a planned end of the term (delivery_suspend.go).

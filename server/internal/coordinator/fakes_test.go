@@ -225,6 +225,8 @@ type fakeReceiver struct {
 	replies  [][]byte
 	isSilent bool
 	notices  []string
+	rounds   int  // calls of Begin
+	isAway   bool // it has no request for records
 }
 
 func (r *fakeReceiver) Report(fault *errcode.Error) { r.notices = append(r.notices, fault.What) }
@@ -245,9 +247,9 @@ func (r *fakeReceiver) Silent(time.Time) bool { return r.isSilent }
 func (*fakeReceiver) Unconfirmed() int64      { return 0 }
 func (*fakeReceiver) End(*errcode.Error)      {}
 func (*fakeReceiver) Moved()                  {}
-func (*fakeReceiver) Begin()                  {}
+func (r *fakeReceiver) Begin()                { r.rounds++ }
 func (*fakeReceiver) Idle()                   {}
-func (*fakeReceiver) Wants() bool             { return true }
+func (r *fakeReceiver) Wants() bool           { return !r.isAway }
 
 // delivery returns the subscription's delivery with an index.
 func (r *fakeReceiver) delivery(i int) jetstream.Delivery {

@@ -119,6 +119,7 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 	}
 	delivered := g.delivered.partitionLocked(p.Partition)
 	if delivered != nil {
+		g.sender.passUnselectedLocked(delivered)
 		delivered.lagLocked(&lag)
 	}
 	if !hasPartition(t, p.TopicID, p.ID) {

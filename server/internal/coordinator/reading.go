@@ -139,7 +139,9 @@ func (c *Coordinator) PrepareTrim(ctx context.Context, t *broker.Topic, id parti
 			if p.records.Next() < finished {
 				p.records.Pass(finished, false)
 				p.changed = true
-				g.sender.signal()
+				if _, isRevived := p.records.Again(); isRevived { // a redriven record was among them
+					g.sender.signal()
+				}
 			}
 			if p.changed {
 				g.sender.saveLocked(nil)

@@ -85,8 +85,12 @@ func (g *Group) tick() {
 	if end := g.state.Deadline(); !end.IsZero() {
 		g.scheduleLocked(max(time.Until(end), 0)) // it may have passed during this tick
 	}
-	for _, session := range g.native.sessions {
-		g.scheduleLocked(session.timeout / checksPerSession)
+	for id, session := range g.native.sessions {
+		if m, ok := g.native.members[id].(*Consumer); ok && m.waiter != nil { // JetStream's clients have no session
+			g.scheduleLocked(restTime)
+		} else {
+			g.scheduleLocked(session.timeout / checksPerSession)
+		}
 	}
 	g.expireLocked(now)
 }

@@ -68,12 +68,19 @@ func (s *Reader) IsTrimmed(log *commitlog.Partition) bool {
 func (s *Reader) Read(ctx context.Context, log *commitlog.Partition, at record.Offset, f Filter) error {
 	continues := s.Cursor.Offset() == at || s.isStalled && s.stalledAt == at
 	if s.Cursor.Partition() != log || !continues || s.Filter != f.Text {
+		selected := s.Selected // a new one would search all subjects for its wildcards again
+		if s.Cursor.Partition() != log || s.Filter != f.Text || at < s.Cursor.Offset() {
+			selected = nil
+		}
 		s.Release()
 		s.Cursor = cursor.New(log, at)
 		s.Cursor.Meter()
 		s.Filter = f.Text
 		if f.Text != "" {
-			s.Selected = f.Reader(log, at)
+			if selected == nil {
+				selected = f.Reader(log, at)
+			}
+			s.Selected = selected
 			s.Cursor.Select(s.Selected)
 		}
 	}

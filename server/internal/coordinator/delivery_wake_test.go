@@ -1,0 +1,155 @@
+package coordinator
+
+import (
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/rules/group"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// publish appends a record for each subject, one at a time.
+func (f *fixture) publish(subjects ...string) {
+	for _, subject := range subjects {
+		r := record.Record{Value: []byte("v"), Timestamp: time.Now().UnixMilli()}
+		jetstream.SetLibrarySubject(&r, []byte(subject))
+		done := make(commitlog.Outcomes, 1)
+		f.must(f.topic.log.Publish(nil, &r, done))
+		f.must((<-done).Err)
+		f.pass(time.Millisecond)
+	}
+}
+
+// rest returns the member of a consumer of t.rare that is at rest at offset 5. The log has other records up to offset 8.
+func (f *fixture) rest() *fakeReceiver {
+	f.create(sharing+"filter=t.rare", "{}")
+	r := f.subscribe()
+	f.pass(2 * checkEvery)
+	r.rounds = 0
+	f.publish("t.other", "t.other", "t.other")
+	return r
+}
+
+func (f *fixture) lagOffsetAndSkipped() []int64 {
+	lag, fault := f.c.Lag(f.Context(), groupName)
+	f.must(fault)
+	return []int64{int64(lag.Partitions[0].Offset), lag.Partitions[0].Skipped}
+}
+
+func TestConsumerAtRestRunsOnlyToStoreItsPosition(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		r := f.rest()
+		f.pass(restTime / 2)
+		f.expect("rounds", r.rounds, 0)
+		f.expectStored("5")
+		f.pass(restTime / 2)
+		f.expectStored("8")
+	})
+}
+
+func TestConsumerReturnsToRestWhileOtherSubjectsArePublished(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		r := f.rest()
+		f.publish("t.rare")
+		f.must(f.c.Acknowledge(f.Context(), &Ack{Of: r.delivery(0)}))
+		f.pass(time.Millisecond)
+		r.rounds = 0
+		for range 5 * saveDelay / time.Millisecond {
+			f.publish("t.other")
+		}
+		f.expect("rounds", r.rounds, 0)
+		f.expectStored("9")
+	})
+}
+
+func TestEventsEndTheRestOfAConsumer(t *testing.T) {
+	type row struct {
+		event  func(*fixture)
+		want   offsets
+		stored string
+	}
+	runRows(t, map[string]row{
+		"own record":   {func(f *fixture) { f.publish("t.rare", "t.other", "t.rare") }, offsets{8, 10}, "8 9-10"},
+		"lag":          {func(f *fixture) { f.expect("lag", f.lagOffsetAndSkipped(), []int64{8, 0}) }, nil, "8"},
+		"planned stop": {func(f *fixture) { f.c.SaveDeliveries() }, nil, "8"},
+		"new filter":   {func(f *fixture) { f.apply(alterTo("filter=t.other")); f.publish("t.other") }, offsets{8}, "8"},
+		"seek":         {func(f *fixture) { f.apply(alterTo("filter=t.odd"), seekTo(2)) }, offsets{3}, "3 4-8"},
+		"work queue":   {func(f *fixture) { f.apply(makeWorkQueue, alterTo("filter=t.other")) }, offsets{5, 6, 7}, "5"},
+		"consumer info": {func(f *fixture) {
+			progress, _ := f.group().readProgress()
+			f.expect("ack floor", progress.AckFloor.Stream, 8)
+		}, nil, "8"},
+	}, func(f *fixture, row row) {
+		r := f.rest()
+		f.apply(row.event)
+		f.expectStored(row.stored)
+		f.expect("delivered", r.got, row.want)
+	})
+}
+
+func TestDeletedRecordsOfOtherSubjectsAreNotSkipped(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		r := f.rest()
+		f.apply(trimTo(7))
+		f.publish("t.rare")
+		f.expect("delivered", r.got, offsets{8})
+		f.expect("offset and skipped records", f.lagOffsetAndSkipped(), []int64{8, 0})
+		f.expect("notices", r.notices, []string{})
+	})
+}
+
+func TestNewFilterSelectsTheRecordsThatNoClientHasAskedFor(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		r := f.rest()
+		r.isAway = true
+		f.apply(alterTo("filter=t.other"))
+		f.settle()
+		r.isAway = false
+		r.consumer.Progress(0)
+		f.settle()
+		f.expect("delivered", r.got, offsets{5, 6, 7})
+	})
+}
+
+func TestDeletionEndsTheGoroutineOfAConsumerAtRest(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.rest()
+		s := f.group().sender
+		f.must(f.c.Delete(f.Context(), groupName, true))
+		f.settle()
+		f.expect("running", s.running, false)
+		f.expect("watches", len(f.c.env.watches.byLog), 0)
+	})
+}
+
+func TestSubjectWatchReportsOnlyOffsetsWithoutARecordForTheWaiter(t *testing.T) {
+	type scan struct {
+		from, to    record.Offset
+		truncations uint64
+		subject     string
+	}
+	for name, row := range map[string]struct {
+		scans       []scan
+		truncations uint64 // that the sender has followed
+		want        [2]group.Range
+	}{
+		"other subjects":     {[]scan{{0, 3, 0, "b"}}, 0, [2]group.Range{{}, {To: 3}}},
+		"two own records":    {[]scan{{0, 3, 0, "b"}, {0, 4, 0, "a"}, {0, 6, 0, "a"}, {0, 8, 0, "b"}}, 0, [2]group.Range{{To: 3}, {From: 6, To: 8}}},
+		"deleted unseen":     {[]scan{{3, 3, 0, "b"}, {3, 5, 0, "b"}}, 0, [2]group.Range{{}, {From: 3, To: 5}}},
+		"truncation":         {[]scan{{0, 3, 0, "b"}, {0, 4, 0, "a"}, {2, 2, 1, ">"}, {2, 3, 1, "b"}}, 1, [2]group.Range{{}, {From: 2, To: 3}}},
+		"the sender is late": {[]scan{{2, 2, 1, ">"}, {2, 3, 1, "b"}}, 0, [2]group.Range{}},
+		"the watch is late":  {[]scan{{0, 3, 0, "b"}}, 1, [2]group.Range{}},
+	} {
+		var all subjectWatches
+		waiter := &subjectWaiter{watch: new(subjectWatch)}
+		waiter.watch.waiters.Add("a", waiter)
+		for _, s := range row.scans {
+			all.advance(waiter.watch, logScan{group.Range{From: s.from, To: s.to}, s.truncations}, []string{s.subject})
+		}
+		if got := all.takeUnselected(waiter, row.truncations); got != row.want {
+			t.Errorf("%s: got %v, want %v", name, got, row.want)
+		}
+	}
+}
