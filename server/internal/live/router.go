@@ -19,6 +19,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/rules/patterntree"
 )
 
 // Message is a message to publish. Its slices belong to the publisher and are valid only during the call.
@@ -127,6 +129,9 @@ func (r *Router) SetFilter(s *Sub, f Filter) {
 	}
 	if s.filter.Swap(next) != nil || next != nil {
 		r.version.Add(1)
+		r.mu.RLock()
+		defer r.mu.RUnlock()
+		r.notifyLocked(s)
 	}
 }
 
@@ -140,7 +145,7 @@ type Router struct {
 
 	mu      sync.RWMutex
 	root    node
-	watches map[string]func()
+	watches patterntree.Tree[*watch]
 	changed func()   // see Follow; nil: changes are not recorded
 	changes []Change // since the last call of Changes
 }
@@ -167,13 +172,9 @@ func (r *Router) Add(s *Sub) {
 		changed = r.recordLocked(Began, s)
 	}
 	r.countLocked(s, 1)
-	added := r.watches[s.pattern]
 	r.mu.Unlock()
 	if changed != nil {
 		changed()
-	}
-	if added != nil {
-		added()
 	}
 }
 
@@ -185,20 +186,35 @@ func (r *Router) countLocked(s *Sub, n int64) {
 	r.count.Add(n)
 	r.memory.Add(n * int64(s.ownBytes()))
 	r.version.Add(1)
+	r.notifyLocked(s)
 }
 
-// Watch makes Add call added for each new subscription whose pattern is exactly subject; nil ends it. A subject has one
-// watch. added must not block.
-func (r *Router) Watch(subject string, added func()) {
+// watch is the argument of one call of Watch.
+type watch struct{ changed func() }
+
+// Watch calls changed after each change of the subscriptions that count for a Bound of subject, until stop is called.
+// The router is locked during these calls, so changed must neither block nor use the router.
+func (r *Router) Watch(subject string, changed func()) (stop func()) {
+	w := &watch{changed}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	switch {
-	case added == nil:
-		delete(r.watches, subject)
-	case r.watches == nil:
-		r.watches = map[string]func(){subject: added}
-	default:
-		r.watches[subject] = added
+	r.watches.Add(subject, w)
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.watches.Remove(subject, w)
+	}
+}
+
+// notifyLocked calls the watches of the subjects that a changed subscription matches.
+func (r *Router) notifyLocked(s *Sub) {
+	if r.watches.IsEmpty() || s.isMonitor() {
+		return
+	}
+	found := make(map[*watch]bool)
+	r.watches.Collect(s.pattern, found)
+	for w := range found {
+		w.changed()
 	}
 }
 

@@ -404,15 +404,19 @@ func BenchmarkPublishWhileSubscriptionsChange(b *testing.B) {
 	}
 }
 
-func TestWatchReportsNewSubscriptions(t *testing.T) {
-	r := NewRouter()
-	added := 0
-	r.Watch("a.b", func() { added++ })
-	r.Add(NewSub(Options{Pattern: "a.*", Subscriber: &testSubscriber{}}))
-	r.Add(NewSub(Options{Pattern: "a.b", Subscriber: &testSubscriber{}}))
-	r.Watch("a.b", nil)
-	r.Add(NewSub(Options{Pattern: "a.b", Subscriber: &testSubscriber{}}))
-	if added != 1 {
-		t.Errorf("%d subscriptions were reported, want 1", added)
+func TestWatchReportsChangesOfMatchingSubscriptions(t *testing.T) {
+	for pattern, want := range map[string]int{"a.b": 3, "a.*": 3, "a.>": 3, "a.c": 0, "a.b.*": 0, "*.b": 0, ">": 0} {
+		r := NewRouter()
+		changes := 0
+		stopOther := r.Watch("a.b", func() { t.Error("a stopped watch was called") })
+		r.Watch("a.b", func() { changes++ })
+		stopOther()
+		s := NewSub(Options{Pattern: pattern, Subscriber: &testSubscriber{}})
+		r.Add(s)
+		r.SetFilter(s, func([]byte) bool { return false })
+		r.Remove(s)
+		if changes != want {
+			t.Errorf("%s: %d changes were reported, want %d", pattern, changes, want)
+		}
 	}
 }

@@ -1,9 +1,12 @@
 package simtest
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
@@ -39,6 +42,70 @@ func TestConsumerOfARareSubjectIsWokenForIt(t *testing.T) {
 			if got := len(batch.Messages()); got != i+1 {
 				t.Fatalf("%d messages, want %d", got, i+1)
 			}
+		}
+	})
+}
+
+// The test allows far less time after each event than any periodic check would need.
+func TestIdlePushConsumerFollowsEventsAndDeadlines(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		const quiet, moment = 7 * time.Second, 100 * time.Millisecond
+		brokers := sim.Start(t, scenario.Options(3)).Brokers
+		js, made := scenario.CreateStream(t, brokers[0], jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}})
+		configure := func(subject string) {
+			got := scenario.API(t, brokers[0], "CONSUMER.CREATE.S.c", fmt.Sprintf(`{"stream_name":"S","config":{"durable_name":"c","ack_policy":"none",`+
+				`"filter_subject":"s.a","deliver_subject":%q,"idle_heartbeat":%d,"inactive_threshold":%d}}`, subject, 3*quiet, 2*quiet))
+			if strings.Contains(got, `"error"`) {
+				t.Fatal(got)
+			}
+		}
+		nc := scenario.DialNATS(t, brokers[1])
+		inbox := make(chan *nats.Msg, 10)
+		subscribe := func(pattern string) *nats.Subscription {
+			sub, err := nc.ChanSubscribe(pattern, inbox)
+			scenario.Must(t, err)
+			return sub
+		}
+		expect := func(after string, wait time.Duration, want string) {
+			t.Helper()
+			<-time.After(wait)
+			got := ""
+			for len(inbox) > 0 {
+				m := <-inbox
+				got += string(m.Data) + m.Header.Get("Status")
+			}
+			if got != want {
+				t.Fatalf("after %s: got %q, want %q", after, got, want)
+			}
+		}
+
+		configure("out.a")
+		scenario.Publish(t, js, "s.a", "1")
+		expect("the creation", quiet, "")
+		sub := subscribe("out.*")
+		expect("a subscription with a wildcard", moment, "1")
+		scenario.Publish(t, js, "s.other", "x")
+		expect("another subject", 3*quiet-2*moment, "")
+		expect("the time of a heartbeat", 2*moment, "100")
+
+		configure("next.a")
+		scenario.Must(t, sub.Unsubscribe())
+		scenario.Publish(t, js, "s.a", "2")
+		expect("a new deliver subject", time.Second, "")
+		sub = subscribe("next.a")
+		expect("its subscription", moment, "2")
+
+		_, err := made.PauseConsumer(t.Context(), "c", time.Now().Add(quiet))
+		scenario.Must(t, err)
+		scenario.Publish(t, js, "s.a", "3")
+		expect("a pause", quiet-moment, "")
+		expect("its end", 2*moment, "3")
+
+		expect("some time", quiet, "")
+		scenario.Must(t, sub.Unsubscribe())
+		expect("the inactive threshold", 3*quiet, "")
+		if got := scenario.API(t, brokers[0], "CONSUMER.INFO.S.c", ""); !strings.Contains(got, "consumer not found") {
+			t.Fatalf("the consumer has not expired: %s", got)
 		}
 	})
 }

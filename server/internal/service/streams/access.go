@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -62,6 +63,9 @@ func (s *Service) followAccess() {
 		changed := s.role.opt.Service.AccessChanged()
 		s.mu.Lock()
 		all := slices.Collect(maps.Values(s.couriers))
+		for id := range s.pushes { // see checkBound
+			s.pushChecks.add(id)
+		}
 		s.mu.Unlock()
 		for _, c := range all {
 			c.mu.Lock()
@@ -95,4 +99,5 @@ func (c *courier) reviewLocked() {
 		s.reply(to, refusedStatus(control, err), nil) // libraries would pass other statuses to the application as messages
 	}
 	c.push.refused = err != nil
+	c.scheduleLocked(time.Now()) // the permissions also decide which subscriptions count
 }

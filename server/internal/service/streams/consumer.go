@@ -116,7 +116,7 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 		return info, fault
 	}
 	if c.DeliverSubject != "" {
-		s.startPush(id, c)
+		s.startPush(id, c.pushConfig)
 	}
 	info, fault = s.consumerInfo(ctx, client, t, id)
 	if fault.IsOffline() {

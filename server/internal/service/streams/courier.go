@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -29,9 +30,9 @@ type courier struct {
 	cfg    ConsumerConfig
 	member *coordinator.Consumer
 	over   bool // it has left the group
-	timer  *time.Timer
+	alarm  alarm
 	now    time.Time     // when the group last looked for records
-	calmAt time.Time     // since when no client wants messages
+	calmAt time.Time     // since when no client wants messages; zero: one does
 	slow   live.Receiver // the last message has reached a client with much unread data; nil: it has not
 	pulls  []*pull       // waiting requests; the next message is for the first one
 	push   push
@@ -77,7 +78,7 @@ func (s *Service) join(ctx context.Context, id consumerID, topicID string, store
 	}
 	c := &courier{
 		service: s, id: id, cfg: cfg, batch: live.Batch{Publisher: s.role.lastCourier.Add(1)<<2 | 3, Number: 1},
-		calmAt: time.Now(), paused: make(map[live.Receiver]bool),
+		paused: make(map[live.Receiver]bool),
 	}
 	member, err := s.groups.Subscribe(ctx, coordinator.QueueRequest{Pattern: id.topic, Queue: id.name, Existing: []string{topicID}, MustExist: true}, c)
 	if err != nil {
@@ -98,6 +99,7 @@ func (s *Service) join(ctx context.Context, id consumerID, topicID string, store
 		return nil, ErrNoConsumer
 	}
 	now := time.Now()
+	c.watchLocked()
 	if c.reviewLocked(); cfg.DeliverSubject != "" {
 		c.tickPushLocked(now)
 	}
@@ -114,7 +116,9 @@ func (c *courier) configure(stored storedConsumer) {
 		c.member.Progress(0)
 	}
 	c.cfg, c.push.owner = stored.Config, stored.Owner
+	c.watchLocked()
 	c.reviewLocked()
+	c.wakeLocked(time.Now())
 }
 
 // waiting ends the abandoned requests, and returns the number of the others.
@@ -134,20 +138,28 @@ func (c *courier) stop() {
 
 // finish ends the use of the courier, with a status for the requests that wait. It returns false if it was over.
 func (c *courier) finish(text string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.finishLocked(text)
+}
+
+func (c *courier) finishLocked(text string) bool {
 	s := c.service
 	s.mu.Lock()
 	if s.couriers[c.id] == c {
 		delete(s.couriers, c.id)
 	}
 	s.mu.Unlock()
-	c.mu.Lock()
-	defer c.mu.Unlock()
 	if c.over {
 		return false
 	}
 	c.over = true
-	if c.timer != nil {
-		c.timer.Stop()
+	if c.alarm.timer != nil {
+		c.alarm.timer.Stop()
+	}
+	c.watchLocked()
+	if c.cfg.DeliverSubject != "" { // a subscription may have begun since the last tick
+		s.pushChecks.add(c.id)
 	}
 	for _, p := range c.pulls {
 		if text != "" {
@@ -158,70 +170,96 @@ func (c *courier) finish(text string) bool {
 	return true
 }
 
+// A courier runs only for a deadline (wakeLocked), a request, a call of its group, a change of its configuration or of the
+// permissions, or a change of the subscriptions of its deliver subject (watchLocked).
+
 const (
-	// lookTime is how often a courier checks whether its clients still exist.
+	// lookTime is how often a courier checks the reply subjects of the requests that never expire or have missed a message.
 	lookTime = time.Second
 	// calmTime is how long a courier stays a member although no client wants messages.
 	calmTime = 2 * time.Second
 )
 
-// wakeLocked makes tick run when something is due.
+// alarm runs a courier's tick.
+type alarm struct {
+	timer *time.Timer
+	at    time.Time // when timer fires; zero: it does not
+}
+
+// scheduleLocked makes tick run at a time, unless it runs earlier.
+func (c *courier) scheduleLocked(at time.Time) {
+	a := &c.alarm
+	if c.over || !a.at.IsZero() && !at.Before(a.at) {
+		return
+	}
+	a.at = at
+	wait := max(time.Until(at), time.Millisecond)
+	if a.timer == nil {
+		a.timer = time.AfterFunc(wait, c.tick)
+	} else {
+		a.timer.Reset(wait)
+	}
+}
+
+// wakeLocked makes tick run at the next deadline. Call it after each change that may add a deadline or make one earlier.
 func (c *courier) wakeLocked(now time.Time) {
-	next := lookTime
-	if c.cfg.DeliverSubject != "" {
-		next = pushWatch
-		if c.cfg.Heartbeat > 0 {
-			next = min(next, time.Duration(c.cfg.Heartbeat)/2)
+	var next time.Time
+	add := func(at time.Time) {
+		if next.IsZero() || !at.IsZero() && at.Before(next) {
+			next = at
 		}
 	}
+	if len(c.pulls) > 0 || c.selection.isPinned() || c.push.hasSubscribers { // the pin would end with the courier
+		c.calmAt = time.Time{}
+	} else {
+		c.calmAt = cmp.Or(c.calmAt, now)
+		add(c.calmAt.Add(calmTime))
+	}
+	add(c.pushDeadlineLocked(now))
 	for _, p := range c.pulls {
-		for _, at := range [2]time.Time{p.end(), p.beatAt} {
-			if !at.IsZero() {
-				next = min(next, max(at.Sub(now), time.Millisecond))
-			}
+		add(p.end())
+		add(p.beatAt)
+		if p.expires.IsZero() || p.skipped {
+			add(now.Add(lookTime))
 		}
 	}
 	if c.selection.isDeclined {
-		next = min(next, backlogTime)
+		add(now.Add(backlogTime))
 	}
 	if c.selection.isPinned() {
-		next = min(next, max(c.selection.pinEnd.Sub(now), time.Millisecond))
+		add(c.selection.pinEnd)
 	}
-	if c.timer == nil {
-		c.timer = time.AfterFunc(next, c.tick)
-	} else {
-		c.timer.Reset(next)
+	if !next.IsZero() {
+		c.scheduleLocked(next)
 	}
 }
 
 // tick sends heartbeats, ends requests whose time is over, and leaves the group if no client wants messages.
 func (c *courier) tick() {
-	now := time.Now()
 	c.mu.Lock()
 	if c.over {
 		c.mu.Unlock()
 		return
 	}
+	now := time.Now()
+	c.alarm.at = time.Time{}
 	c.expireLocked(now)
 	c.beatLocked(now)
 	c.tickSelectionLocked(now)
 	if slices.ContainsFunc(c.pulls, func(p *pull) bool { return p.skipped }) {
 		c.member.Progress(0)
 	}
-	wanted := len(c.pulls) > 0 || c.selection.isPinned() // the pin would end with the courier
 	if c.cfg.DeliverSubject != "" {
-		wanted = c.tickPushLocked(now)
+		c.tickPushLocked(now)
 	}
-	if wanted {
-		c.calmAt = now
-	}
-	leave := now.Sub(c.calmAt) > calmTime
-	if !leave {
-		c.wakeLocked(now)
+	c.wakeLocked(now)
+	leave := !c.calmAt.IsZero() && now.Sub(c.calmAt) >= calmTime
+	if leave {
+		c.finishLocked("") // with the same lock, so that no new request is dropped
 	}
 	c.mu.Unlock()
 	if leave {
-		c.stop()
+		c.member.Leave()
 	}
 }
 

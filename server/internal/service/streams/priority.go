@@ -248,6 +248,7 @@ func (s *Service) UnpinConsumer(ctx context.Context, client *service.Client, str
 		defer c.mu.Unlock()
 		c.selection.unpin()
 		c.member.Progress(0)
+		c.wakeLocked(time.Now())
 	}
 	return nil
 }

@@ -38,7 +38,6 @@ func TestPolicySelectsAmongRequests(t *testing.T) {
 		"outdated pin":         {policy: policyPinned, a: PullPriority{PinID: "old"}, want: "[a:423 b:m b:m]"},
 	} {
 		c, in := bareCourier(&Service{router: live.NewRouter()})
-		c.timer = time.NewTimer(time.Hour)
 		c.cfg.PriorityPolicy = row.policy
 		c.selection.backlog = coordinator.Backlog{Pending: 5, Unacknowledged: 2}
 		c.pulls = []*pull{{reply: "a", left: 2, noWait: row.noWait, PullPriority: row.a}, {reply: "b", left: 2, PullPriority: row.b}}

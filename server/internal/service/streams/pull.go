@@ -45,6 +45,14 @@ func (p *pull) end() time.Time {
 	return p.expires
 }
 
+// stopAwaitingLocked makes a request expire at its own time again.
+func (c *courier) stopAwaitingLocked(p *pull) {
+	if p.awaits && !p.expires.IsZero() {
+		c.scheduleLocked(p.expires)
+	}
+	p.awaits = false
+}
+
 // interestTime is how long a request from another broker waits until the subscriptions there are known. After a start
 // of that broker, they can arrive later than the request.
 const interestTime = 5 * time.Second
@@ -181,7 +189,7 @@ func (c *courier) endLocked(i int, header []byte) {
 	}
 	c.pulls = append(c.pulls[:i], c.pulls[i+1:]...)
 	if len(c.pulls) == 0 {
-		c.calmAt = time.Now()
+		c.wakeLocked(time.Now())
 	}
 }
 
@@ -246,6 +254,7 @@ func (c *courier) pullLocked(size int, isProbe bool) bool {
 				continue
 			}
 			c.pulls, p.skipped = append(c.pulls[1:], p), true
+			c.scheduleLocked(c.now.Add(lookTime))
 			looked++
 			continue
 		}
@@ -254,7 +263,7 @@ func (c *courier) pullLocked(size int, isProbe bool) bool {
 			p.awaits = true
 			return true
 		}
-		p.awaits = false
+		c.stopAwaitingLocked(p)
 		c.pauseLocked(p.from)
 		c.pinLocked(p)
 		p.left--
@@ -290,7 +299,7 @@ func (p *pull) endsWhenIdle() bool { return p.noWait && (p.expires.IsZero() || p
 func (c *courier) idleLocked() {
 	for i := len(c.pulls) - 1; i >= 0; i-- {
 		p := c.pulls[i]
-		p.awaits = false
+		c.stopAwaitingLocked(p)
 		if p.seen && p.endsWhenIdle() {
 			c.endLocked(i, Status("404 No Messages"))
 		}

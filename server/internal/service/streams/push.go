@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"maps"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/rules/access"
+	"github.com/trunkline-mq/trunkline/internal/system/wake"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -24,6 +26,9 @@ type push struct {
 	number  int // of the newest flow control request; see flowSubject
 	asked   bool
 	probed  probed
+
+	hasSubscribers bool   // at the last tick
+	unwatch        func() // ends the watch of the subscriptions; nil: there is none
 }
 
 // flowWindow is how many bytes a consumer with flow control sends before the client must have read half of them.
@@ -63,7 +68,8 @@ func (c *courier) pushLocked(size int, isProbe bool) bool {
 		return false
 	}
 	if !c.isBoundLocked() || !c.reachesLocked(c.cfg.DeliverSubject, isProbe) {
-		p.bound = false // tick notices the next subscription
+		p.bound = false
+		c.wakeLocked(c.now)
 		return false
 	}
 	if isProbe {
@@ -101,12 +107,38 @@ func (c *courier) askLocked() {
 	c.sendLocked(c.cfg.DeliverSubject)
 }
 
-// tickPushLocked sends a heartbeat if one is due, and reports whether there are subscriptions.
-func (c *courier) tickPushLocked(now time.Time) bool {
+// watchLocked makes tick run when the subscriptions of the deliver subject change, until the courier is over. The caller
+// looks at the present subscriptions afterwards.
+func (c *courier) watchLocked() {
+	p := &c.push
+	if p.unwatch != nil {
+		p.unwatch()
+		p.unwatch = nil
+	}
+	if to := c.cfg.DeliverSubject; to != "" && !c.over {
+		p.unwatch = c.service.router.Watch(to, func() { time.AfterFunc(0, c.tick) }) // a delivery may end a subscription, with c locked
+	}
+}
+
+// pushDeadlineLocked returns when tickPushLocked has something to do without an event, or the zero time.
+func (c *courier) pushDeadlineLocked(now time.Time) time.Time {
+	switch p := &c.push; {
+	case !p.hasSubscribers || p.refused:
+	case !p.bound: // no subscriber has accepted the last message
+		return now.Add(pushRetry)
+	case c.cfg.Heartbeat > 0:
+		return p.beatAt
+	}
+	return time.Time{}
+}
+
+// tickPushLocked follows the subscriptions, and sends a heartbeat if one is due.
+func (c *courier) tickPushLocked(now time.Time) {
 	p := &c.push
 	bound := c.isBoundLocked()
+	p.hasSubscribers = bound
 	if p.refused {
-		return bound
+		return
 	}
 	if bound && !p.bound {
 		p.bound, p.unread, p.asked, p.beatAt = true, 0, false, now.Add(time.Duration(c.cfg.Heartbeat))
@@ -121,41 +153,66 @@ func (c *courier) tickPushLocked(now time.Time) bool {
 		c.service.reply(c.cfg.DeliverSubject, header, nil)
 		p.beatAt = now.Add(time.Duration(c.cfg.Heartbeat))
 	}
-	return bound
 }
 
 const (
-	// pushWatch is how often consumers without a courier are checked for new subscriptions. Subscriptions without wildcards are
-	// noticed at once.
-	pushWatch = 250 * time.Millisecond
+	// pushRetry is the pause after a courier could not join its group, or no subscriber has accepted its message.
+	pushRetry = 250 * time.Millisecond
 	// pushSweep is how often deleted consumers are forgotten.
 	pushSweep = time.Minute
-	// pushWakesMax limits the consumers that are checked ahead of pushWatch. Further ones wait for it.
-	pushWakesMax = 256
 )
 
+// pushConsumer is a consumer that gets a courier when its deliver subject has subscriptions.
+type pushConsumer struct {
+	pushConfig
+	unwatch func() // ends the watch of these subscriptions
+}
+
+// pushChecks has the push consumers that may need a courier now. It is safe for concurrent use.
+type pushChecks struct {
+	added wake.Signal
+	mu    sync.Mutex // no other lock is acquired under it
+	ids   map[consumerID]bool
+}
+
+func (pc *pushChecks) add(id consumerID) {
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
+	if pc.ids == nil {
+		pc.ids = make(map[consumerID]bool)
+	}
+	pc.ids[id] = true
+	pc.added.Raise()
+}
+
+// take returns the consumers that were added since the last call.
+func (pc *pushChecks) take() map[consumerID]bool {
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
+	ids := pc.ids
+	pc.ids = nil
+	return ids
+}
+
 // startPush begins to deliver if there are subscriptions, and otherwise as soon as there are some.
-func (s *Service) startPush(id consumerID, cfg ConsumerConfig) {
+func (s *Service) startPush(id consumerID, c pushConfig) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.addPushLocked(id, cfg.pushConfig)
-	s.wakePush(id)
+	if old, ok := s.pushes[id]; ok {
+		old.unwatch()
+	}
+	if s.ctx.Err() != nil { // close may have ended the watches already
+		return
+	}
+	s.pushes[id] = pushConsumer{c, s.router.Watch(c.DeliverSubject, func() { s.pushChecks.add(id) })}
+	s.pushChecks.add(id)
 }
 
 // Imported implements coordinator.Streams.
 func (s *Service) Imported(c coordinator.StreamConsumer) {
 	if cfg := storedOf(&c).Config; cfg.DeliverSubject != "" {
-		s.startPush(consumerID{c.Topic, c.Name}, cfg)
+		s.startPush(consumerID{c.Topic, c.Name}, cfg.pushConfig)
 	}
-}
-
-// addPushLocked makes runPushes deliver when a client subscribes to a subject.
-func (s *Service) addPushLocked(id consumerID, c pushConfig) {
-	if old := s.pushes[id].DeliverSubject; old != "" && old != c.DeliverSubject {
-		s.router.Watch(old, nil)
-	}
-	s.pushes[id] = c
-	s.router.Watch(c.DeliverSubject, func() { s.wakePush(id) })
 }
 
 // removePush forgets a push consumer that was deleted.
@@ -164,33 +221,34 @@ func (s *Service) removePush(id consumerID) {
 	defer s.mu.Unlock()
 	if c, ok := s.pushes[id]; ok {
 		delete(s.pushes, id)
-		s.router.Watch(c.DeliverSubject, nil)
-	}
-}
-
-func (s *Service) wakePush(id consumerID) {
-	select {
-	case s.pushWake <- id:
-	default:
+		c.unwatch()
 	}
 }
 
 // runPushes makes couriers join for push consumers that have subscriptions.
 func (s *Service) runPushes() {
 	s.loadConsumers()
-	tick := time.NewTicker(pushWatch)
-	defer tick.Stop()
 	sweep := time.NewTicker(pushSweep)
 	defer sweep.Stop()
-	s.joinDuePushes()
+	failed := make(map[consumerID]bool)
+	var retry <-chan time.Time
 	for {
 		select {
-		case id := <-s.pushWake:
-			if s.isDue(id) {
-				s.joinPush(id)
+		case <-s.pushChecks.added:
+			for id := range s.pushChecks.take() {
+				if !s.isDue(id) || s.joinPush(id) {
+					continue
+				}
+				if len(failed) == 0 {
+					retry = time.After(pushRetry)
+				}
+				failed[id] = true
 			}
-		case <-tick.C:
-			s.joinDuePushes()
+		case <-retry:
+			for id := range failed {
+				s.pushChecks.add(id)
+			}
+			clear(failed)
 		case <-sweep.C:
 			s.sweepPushes()
 		case <-s.ctx.Done():
@@ -199,13 +257,8 @@ func (s *Service) runPushes() {
 	}
 }
 
-func (s *Service) joinDuePushes() {
-	for _, id := range s.duePushes() {
-		s.joinPush(id)
-	}
-}
-
-func (s *Service) joinPush(id consumerID) {
+// joinPush reports whether the consumer has a courier afterwards.
+func (s *Service) joinPush(id consumerID) bool {
 	t, fault := s.topic(id.topic)
 	var g coordinator.StreamConsumer
 	if fault == nil {
@@ -215,11 +268,13 @@ func (s *Service) joinPush(id consumerID) {
 		s.removePush(id)
 	}
 	if fault != nil {
-		return
+		return false
 	}
-	if _, fault := s.join(s.ctx, id, t.Meta.ID, storedOf(&g)); fault != nil { // also if it was deleted and created again just now
+	_, fault = s.join(s.ctx, id, t.Meta.ID, storedOf(&g))
+	if fault != nil { // also if it was deleted and created again just now
 		s.log.Warn("a push consumer cannot deliver; will retry", "stream", id.topic, "consumer", id.name, "err", fault.Description)
 	}
+	return fault == nil
 }
 
 // sweepPushes forgets the push consumers that were deleted because no client has used them.
@@ -242,25 +297,12 @@ func (s *Service) sweepPushes() {
 	}
 }
 
-// duePushes returns the push consumers that have subscriptions and no courier.
-func (s *Service) duePushes() []consumerID {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	var due []consumerID
-	for id, c := range s.pushes {
-		if s.couriers[id] == nil && s.isBound(c) {
-			due = append(due, id)
-		}
-	}
-	return due
-}
-
-// isDue reports whether duePushes would return a consumer.
+// isDue reports whether a push consumer has subscriptions and no courier.
 func (s *Service) isDue(id consumerID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c, ok := s.pushes[id]
-	return ok && s.couriers[id] == nil && s.isBound(c)
+	return ok && s.couriers[id] == nil && s.isBound(c.pushConfig)
 }
 
 // loadConsumers finds the push consumers that exist at the start of a term, and deletes those that do not survive one.
@@ -280,9 +322,7 @@ func (s *Service) loadConsumers() {
 					s.log.Warn("a consumer without storage remains after a restart", "stream", id.topic, "consumer", id.name, "err", fault.Description)
 				}
 			} else if c := storedOf(&all[i]).Config.pushConfig; c.DeliverSubject != "" {
-				s.mu.Lock()
-				s.addPushLocked(id, c)
-				s.mu.Unlock()
+				s.startPush(id, c)
 			}
 		}
 		return

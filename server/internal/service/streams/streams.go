@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/admin/request"
 	"github.com/trunkline-mq/trunkline/internal/rules/group"
 	"github.com/trunkline-mq/trunkline/internal/system/iolock"
+	"github.com/trunkline-mq/trunkline/internal/system/wake"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -136,23 +137,23 @@ type Service struct {
 	cancel context.CancelFunc
 	tasks  taskset.Set
 
-	joining  iolock.Mutex // held while a courier joins its group
-	making   iolock.Mutex // held while a consumer of a work queue is created
-	changing iolock.Mutex // held while a storedConsumer is replaced
-	altering iolock.Mutex // held while a storedStream is replaced
-	queues   queues
-	pushWake chan consumerID // push consumers that are new, or have a new subscription
+	joining    iolock.Mutex // held while a courier joins its group
+	making     iolock.Mutex // held while a consumer of a work queue is created
+	changing   iolock.Mutex // held while a storedConsumer is replaced
+	altering   iolock.Mutex // held while a storedStream is replaced
+	queues     queues
+	pushChecks pushChecks
 
 	mu       sync.Mutex
-	couriers map[consumerID]*courier   // of consumers whose clients want messages
-	pushes   map[consumerID]pushConfig // of all push consumers
+	couriers map[consumerID]*courier     // of consumers whose clients want messages
+	pushes   map[consumerID]pushConsumer // all push consumers
 }
 
 func newService(r *Role, h *roster.Partition) *Service {
 	o := r.opt
 	s := &Service{
 		role: r, coordPartition: h, broker: o.Broker, groups: h.Current(), index: o.Subjects, router: o.Router, log: o.Logger,
-		couriers: make(map[consumerID]*courier), pushes: make(map[consumerID]pushConfig), pushWake: make(chan consumerID, pushWakesMax),
+		couriers: make(map[consumerID]*courier), pushes: make(map[consumerID]pushConsumer), pushChecks: pushChecks{added: make(wake.Signal, 1)},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.queues.swept, s.queues.waiting = make(map[storage.Partition]*sweep), make(map[string][]func())
@@ -178,7 +179,7 @@ func (s *Service) close() {
 	s.tasks.Close() // no more couriers join
 	s.mu.Lock()
 	for _, c := range s.pushes {
-		s.router.Watch(c.DeliverSubject, nil)
+		c.unwatch()
 	}
 	all := slices.Collect(maps.Values(s.couriers))
 	s.mu.Unlock()
