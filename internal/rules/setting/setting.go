@@ -92,30 +92,28 @@ type rule struct {
 	write func(t *Topic) any
 }
 
-func rules() []rule {
-	return []rule{
-		{"sync", (*Topic).readSync, func(t *Topic) any { return t.syncText() }},
-		{"retention.time", readForever(func(t *Topic) *time.Duration { return &t.RetentionTime }), func(t *Topic) any { return foreverText(t.RetentionTime) }},
-		{"retention.bytes", func(t *Topic, v string) bool { return readSizeLimit(&t.RetentionBytes, v) }, func(t *Topic) any { return t.RetentionBytes }},
-		{"segment.bytes", readSegmentBytes, func(t *Topic) any { return t.SegmentBytes }},
-		{"segment.time", readSegmentTime, func(t *Topic) any { return address.FormatDuration(t.SegmentTime) }},
-		{"message.bytes", readMessageBytes, func(t *Topic) any { return t.MessageBytes }},
-		{"timestamps", readTimestamps, func(t *Topic) any { return t.timestamps() }},
-		{"subjects", readSubjects, func(t *Topic) any { return t.Subjects }},
-		{"duplicate.window", readDuplicateWindow, func(t *Topic) any { return windowText(t.DuplicateWindow) }},
-		{"replicas", func(t *Topic, v string) bool { return readCount(&t.Replicas, v) }, func(t *Topic) any { return max(t.Replicas, 1) }},
-		{"min.insync", func(t *Topic, v string) bool { return readCount(&t.MinInSync, v) }, func(t *Topic) any { return t.InSyncMin() }},
-		{"cleanup", readCleanup, func(t *Topic) any { return cleanupNames[t.Cleanup] }},
-		{"compact.lag", func(t *Topic, v string) bool { return readTime(&t.CompactLag, v) }, func(t *Topic) any { return windowText(t.CompactLag) }},
-		{"compact.tombstones", func(t *Topic, v string) bool {
-			return readTime(&t.CompactTombstones, v)
-		}, func(t *Topic) any { return windowText(t.CompactTombstones) }},
-		{"compact.lag.max", readForever(func(t *Topic) *time.Duration { return &t.CompactLagMax }), func(t *Topic) any { return foreverText(t.CompactLagMax) }},
-		{"tier", readTier, func(t *Topic) any { return t.Tier.text() }},
-		{"local.time", readLocalTime, func(t *Topic) any { return t.Tier.localTimeText() }},
-		{"local.bytes", func(t *Topic, v string) bool { return readSizeLimit(&t.Tier.LocalBytes, v) }, func(t *Topic) any { return t.Tier.LocalBytes }},
-		{"kafka", readKafka, func(t *Topic) any { return t.kafkaText() }},
-	}
+var rules = []rule{
+	{"sync", (*Topic).readSync, func(t *Topic) any { return t.syncText() }},
+	{"retention.time", readForever(func(t *Topic) *time.Duration { return &t.RetentionTime }), func(t *Topic) any { return foreverText(t.RetentionTime) }},
+	{"retention.bytes", func(t *Topic, v string) bool { return readSizeLimit(&t.RetentionBytes, v) }, func(t *Topic) any { return t.RetentionBytes }},
+	{"segment.bytes", readSegmentBytes, func(t *Topic) any { return t.SegmentBytes }},
+	{"segment.time", readSegmentTime, func(t *Topic) any { return address.FormatDuration(t.SegmentTime) }},
+	{"message.bytes", readMessageBytes, func(t *Topic) any { return t.MessageBytes }},
+	{"timestamps", readTimestamps, func(t *Topic) any { return t.timestamps() }},
+	{"subjects", readSubjects, func(t *Topic) any { return t.Subjects }},
+	{"duplicate.window", readDuplicateWindow, func(t *Topic) any { return windowText(t.DuplicateWindow) }},
+	{"replicas", func(t *Topic, v string) bool { return readCount(&t.Replicas, v) }, func(t *Topic) any { return max(t.Replicas, 1) }},
+	{"min.insync", func(t *Topic, v string) bool { return readCount(&t.MinInSync, v) }, func(t *Topic) any { return t.InSyncMin() }},
+	{"cleanup", readCleanup, func(t *Topic) any { return cleanupNames[t.Cleanup] }},
+	{"compact.lag", func(t *Topic, v string) bool { return readTime(&t.CompactLag, v) }, func(t *Topic) any { return windowText(t.CompactLag) }},
+	{"compact.tombstones", func(t *Topic, v string) bool {
+		return readTime(&t.CompactTombstones, v)
+	}, func(t *Topic) any { return windowText(t.CompactTombstones) }},
+	{"compact.lag.max", readForever(func(t *Topic) *time.Duration { return &t.CompactLagMax }), func(t *Topic) any { return foreverText(t.CompactLagMax) }},
+	{"tier", readTier, func(t *Topic) any { return t.Tier.text() }},
+	{"local.time", readLocalTime, func(t *Topic) any { return t.Tier.localTimeText() }},
+	{"local.bytes", func(t *Topic, v string) bool { return readSizeLimit(&t.Tier.LocalBytes, v) }, func(t *Topic) any { return t.Tier.LocalBytes }},
+	{"kafka", readKafka, func(t *Topic) any { return t.kafkaText() }},
 }
 
 // elsewhere lists the settings that are not part of Topic, because they are fixed when a topic is created or have their
@@ -124,10 +122,8 @@ var elsewhere = []string{"partitioner", "partitions", "storage"}
 
 // Set changes one setting. A BAD_SETTING error lists the allowed values.
 func (t *Topic) Set(key, value string) *errcode.Error {
-	var keys []string
-	for _, r := range rules() {
+	for _, r := range rules {
 		if r.key != key {
-			keys = append(keys, r.key)
 			continue
 		}
 		if !r.read(t, value) {
@@ -136,7 +132,10 @@ func (t *Topic) Set(key, value string) *errcode.Error {
 		t.noteCompaction()
 		return nil
 	}
-	keys = append(keys, elsewhere...)
+	keys := slices.Clone(elsewhere)
+	for _, r := range rules {
+		keys = append(keys, r.key)
+	}
 	sort.Strings(keys)
 	fix := "there are " + strings.Join(keys, ", ")
 	if k, err := findKafkaKey(key); err == nil && k.setting != "" {
@@ -148,7 +147,7 @@ func (t *Topic) Set(key, value string) *errcode.Error {
 // Show is every setting as JSON shows it: sizes as numbers of bytes, times with units. Subjects are left out if there are none.
 func (t *Topic) Show() map[string]any {
 	shown := map[string]any{}
-	for _, r := range rules() {
+	for _, r := range rules {
 		shown[r.key] = r.write(t)
 	}
 	if t.Subjects == "" {

@@ -100,8 +100,8 @@ func TestDescribedDefaultsAreTheRealOnes(t *testing.T) {
 	if set != Defaults() {
 		t.Errorf("%+v, not %+v", set, Defaults())
 	}
-	if described := len(topicsetting.All()); described != len(rules())+4 {
-		t.Errorf("%d settings are described, and %d are read", described, len(rules()))
+	if described := len(topicsetting.All()); described != len(rules)+4 {
+		t.Errorf("%d settings are described, and %d are read", described, len(rules))
 	}
 }
 
