@@ -37,11 +37,25 @@ func (b *Broker) InternalTopic(ctx context.Context, name string, set setting.Top
 // ensure returns the topic of that name, and creates it if it is missing. If another broker is creating it, ensure
 // waits for the end of that.
 func (b *Broker) ensure(ctx context.Context, name string, createLocked func(ctx context.Context) (*Topic, error)) (*Topic, error) {
+	return b.ensureWith(ctx, name, b.changes.run, createLocked)
+}
+
+// ensureBeside works like ensure, but runs beside the creations of topics with other names and subjects.
+func (b *Broker) ensureBeside(ctx context.Context, name string, patterns []string, partitions int32,
+	createLocked func(ctx context.Context) (*Topic, error)) (*Topic, error) {
+	run := func(ctx context.Context, f func(context.Context) error) error {
+		return b.changes.runCreation(ctx, name, patterns, partitions, f)
+	}
+	return b.ensureWith(ctx, name, run, createLocked)
+}
+
+func (b *Broker) ensureWith(ctx context.Context, name string, run func(context.Context, func(context.Context) error) error,
+	createLocked func(ctx context.Context) (*Topic, error)) (*Topic, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	for {
 		var t, created *Topic
-		err := b.changes.run(ctx, func(ctx context.Context) (err error) {
+		err := run(ctx, func(ctx context.Context) (err error) {
 			t = b.topics.lookup([]byte(name))
 			if t == nil {
 				t, err = createLocked(ctx)

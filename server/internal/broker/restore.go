@@ -43,6 +43,7 @@ type restoreChanger interface {
 	alter(ctx context.Context, lookup func([]byte) *Topic, name string, a Alteration) error
 	createLocked(ctx context.Context, name string, n NewTopic) (*Topic, error)
 	ensure(ctx context.Context, name string, createLocked func(ctx context.Context) (*Topic, error)) (*Topic, error)
+	ensureBeside(ctx context.Context, name string, patterns []string, partitions int32, createLocked func(ctx context.Context) (*Topic, error)) (*Topic, error)
 }
 
 // Check returns the reason why Begin would refuse a topic with these settings, as far as that is known
@@ -108,7 +109,9 @@ func (rs *Restores) Begin(ctx context.Context, r *backup.RestoreTopic, set setti
 	if r.Attached {
 		return rs.attachments.BeginAttachment(ctx, r, set)
 	}
-	t, err := rs.changer.ensure(ctx, r.Name, func(ctx context.Context) (*Topic, error) { return rs.createHiddenLocked(ctx, r, set) })
+	t, err := rs.changer.ensureBeside(ctx, r.Name, set.Patterns(), int32(len(r.Logs)), func(ctx context.Context) (*Topic, error) {
+		return rs.createHiddenLocked(ctx, r, set)
+	})
 	if err == nil {
 		err = checkOrigin(t, r)
 	}
@@ -322,7 +325,8 @@ func (rs *Restores) End(ctx context.Context, r *backup.RestoreTopic, set setting
 			s.Notes = append(s.Notes, fmt.Sprintf("%s lacks the offsets %d to %d, which its store has not kept", p.Address(), want.Start, start-1))
 		}
 	}
-	return s, rs.changer.alter(ctx, rs.topics.lookupSame(t), r.Name, Alteration{Settings: func(now *setting.Topic) *errcode.Error {
+	isIndependent := set.Subjects == t.Set.Subjects && !t.Set.Tier.IsOn // otherwise other topics or the bucket are checked
+	serve := func(now *setting.Topic) *errcode.Error {
 		if now.Restoring { // otherwise another request was faster
 			set.Replicas = now.Replicas
 			set.MinInSync = now.MinInSync
@@ -330,7 +334,8 @@ func (rs *Restores) End(ctx context.Context, r *backup.RestoreTopic, set setting
 			*now = set
 		}
 		return nil
-	}})
+	}
+	return s, rs.changer.alter(ctx, rs.topics.lookupSame(t), r.Name, Alteration{Settings: serve, isIndependent: isIndependent})
 }
 
 // Warnings says which records a tiered topic will lack after its restore.

@@ -32,6 +32,7 @@ type restoring struct {
 	dir     *directory
 	targets []*target
 	byID    map[string]*target // by the id in the backup
+	byName  map[string]*target
 }
 
 // target is a topic of the backup with its state at the server.
@@ -78,7 +79,7 @@ func (r *restoring) check(ctx context.Context, from *run) error {
 		plan.Warn = plan.Warn || t.TierID != "" || t.Settings["tier"] == "on"
 	}
 	var result backup.RestoreCheck
-	if err := r.step(ctx, "CHECK", plan, &result); err != nil && !errors.Is(err, errNoData) {
+	if err := r.step(ctx, r.client, "CHECK", plan, &result); err != nil && !errors.Is(err, errNoData) {
 		return err
 	}
 	if result.Level < backup.LevelMin {
@@ -113,6 +114,10 @@ func (r *restoring) partOfLevel11(from *run) string {
 // isScopedToTarget reports whether the name of a group selects a topic that is being restored.
 func (r *restoring) isScopedToTarget(group string) bool {
 	pattern, _, scoped := strings.Cut(group, ":")
+	if !address.HasWildcard(pattern) {
+		t := r.byName[pattern]
+		return scoped && t != nil && !t.state.Served
+	}
 	return scoped && slices.ContainsFunc(r.targets, func(t *target) bool { return !t.state.Served && address.Match(pattern, t.Name) })
 }
 
@@ -129,6 +134,7 @@ func (r *restoring) choose() (*run, error) {
 		return nil, fmt.Errorf("%w; --run chooses another one of the runs %d to %d", err, r.dir.Oldest, r.dir.Newest)
 	}
 	r.summary.Run, r.summary.Began, r.byID = from.Number, from.Began, make(map[string]*target)
+	r.byName = make(map[string]*target)
 	for _, pattern := range r.patterns {
 		if !from.has(pattern) {
 			return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("run %d of %s has no topic %s", r.number, r.dir.path, pattern), r.findTopic(pattern))
@@ -164,6 +170,7 @@ func (r *restoring) choose() (*run, error) {
 			one.Settings[key] = value
 		}
 		r.targets, r.byID[t.ID] = append(r.targets, one), one
+		r.byName[t.Name] = one
 	}
 	if r.noUsers || len(r.patterns) > 0 {
 		from.Users = nil
@@ -191,12 +198,12 @@ func unusable(topic string, err error) error {
 }
 
 // step sends a request with JSON, and repeats it after transient errors.
-func (r *restoring) step(ctx context.Context, word string, body, into any) error {
+func (r *restoring) step(ctx context.Context, c *trunkline.Client, word string, body, into any) error {
 	text, err := json.Marshal(body)
 	if err != nil {
 		return err
 	}
-	return r.retry(ctx, func() (bool, error) { return false, r.send(ctx, r.client, word, text, into) })
+	return r.retry(ctx, func() (bool, error) { return false, r.send(ctx, c, word, text, into) })
 }
 
 // send sends a request once. What exceeds the server's largest payload precedes it in parts.
@@ -210,39 +217,57 @@ func (r *restoring) send(ctx context.Context, c *trunkline.Client, word string, 
 }
 
 func (r *restoring) restoreTopics(ctx context.Context, from *run) error {
-	for _, t := range r.targets {
-		if err := r.step(ctx, "BEGIN", t.RestoreTopic, &t.state); err != nil {
-			return fmt.Errorf("create topic %s: %w", t.Name, err)
-		}
-		t.Target = t.state.ID
-		if t.state.ID == "" {
-			delete(r.byID, t.ID)
-		} else if t.state.Served {
-			r.note("topic %s was restored from this run before, and stays as it is", t.Name)
-		} else if len(t.state.Ends) != len(t.Logs) {
-			return fmt.Errorf("the server reports %d partitions of topic %s, which has %d", len(t.state.Ends), t.Name, len(t.Logs))
-		}
-		r.noteAll(t.state.Notes)
+	if err := r.forEach(ctx, len(r.targets), connectionsFor(len(r.targets)), r.beginTopic); err != nil {
+		return err
 	}
+	maps.DeleteFunc(r.byID, func(_ string, t *target) bool { return t.state.ID == "" })
 	if err := r.writeRecords(ctx); err != nil {
 		return err
 	}
-	for _, g := range from.Groups {
-		if err := r.restoreGroup(ctx, g); err != nil {
-			return fmt.Errorf("restore group %s: %w", g.Name, err)
+	err := r.forEach(ctx, len(from.Groups), connectionsFor(len(from.Groups)), func(ctx context.Context, c *trunkline.Client, i int) error {
+		if err := r.restoreGroup(ctx, c, from.Groups[i]); err != nil {
+			return fmt.Errorf("restore group %s: %w", from.Groups[i].Name, err)
 		}
+		return nil
+	})
+	if err != nil || r.isOpen {
+		return err
 	}
-	for _, t := range r.targets {
-		if t.state.Served || r.isOpen {
-			continue
-		}
-		var end backup.RestoreProgress
-		if err := r.step(ctx, "END", t.RestoreTopic, &end); err != nil {
-			return fmt.Errorf("complete topic %s: %w", t.Name, err)
-		}
-		r.noteAll(end.Notes)
-		r.summary.Topics++
+	return r.forEach(ctx, len(r.targets), connectionsFor(len(r.targets)), r.endTopic)
+}
+
+// beginTopic creates the hidden topic for a target, and sets the target's state.
+func (r *restoring) beginTopic(ctx context.Context, c *trunkline.Client, i int) error {
+	t := r.targets[i]
+	if err := r.step(ctx, c, "BEGIN", t.RestoreTopic, &t.state); err != nil {
+		return fmt.Errorf("create topic %s: %w", t.Name, err)
 	}
+	t.Target = t.state.ID
+	switch {
+	case t.state.ID == "":
+	case t.state.Served:
+		r.note("topic %s was restored from this run before, and stays as it is", t.Name)
+	case len(t.state.Ends) != len(t.Logs):
+		return fmt.Errorf("the server reports %d partitions of topic %s, which has %d", len(t.state.Ends), t.Name, len(t.Logs))
+	}
+	r.noteAll(t.state.Notes)
+	return nil
+}
+
+// endTopic has a target served, unless it is served already.
+func (r *restoring) endTopic(ctx context.Context, c *trunkline.Client, i int) error {
+	t := r.targets[i]
+	if t.state.Served {
+		return nil
+	}
+	var end backup.RestoreProgress
+	if err := r.step(ctx, c, "END", t.RestoreTopic, &end); err != nil {
+		return fmt.Errorf("complete topic %s: %w", t.Name, err)
+	}
+	r.noteAll(end.Notes)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.summary.Topics++
 	return nil
 }
 
@@ -262,7 +287,7 @@ func (r *restoring) translate(p *backup.Place) *target {
 }
 
 // restoreGroup restores a group with its positions in the topics that are not served yet.
-func (r *restoring) restoreGroup(ctx context.Context, g backup.Group) error {
+func (r *restoring) restoreGroup(ctx context.Context, c *trunkline.Client, g backup.Group) error {
 	all := g.State
 	g.State.Positions, g.State.Redriven = nil, nil
 	for _, p := range all.Positions {
@@ -275,11 +300,11 @@ func (r *restoring) restoreGroup(ctx context.Context, g backup.Group) error {
 		}
 		copies := p.Copies
 		p.Copies = nil
-		for _, c := range copies {
-			if r.translate(&c.Place) != nil {
-				p.Copies = append(p.Copies, c)
+		for _, letters := range copies {
+			if r.translate(&letters.Place) != nil {
+				p.Copies = append(p.Copies, letters)
 			} else {
-				r.note("group %s does not get its redriven records, because their dead letters in topic %s are not restored", g.Name, c.Topic)
+				r.note("group %s does not get its redriven records, because their dead letters in topic %s are not restored", g.Name, letters.Topic)
 			}
 		}
 		g.State.Positions = append(g.State.Positions, p)
@@ -293,7 +318,7 @@ func (r *restoring) restoreGroup(ctx context.Context, g backup.Group) error {
 		return nil // it belongs to other topics, or was restored with them
 	}
 	var result backup.RestoreGroup
-	if err := r.step(ctx, "GROUP", g, &result); err != nil {
+	if err := r.step(ctx, c, "GROUP", g, &result); err != nil {
 		return err
 	}
 	switch {
@@ -303,6 +328,8 @@ func (r *restoring) restoreGroup(ctx context.Context, g backup.Group) error {
 	case result.Differs:
 		r.note("group %s exists and keeps its other settings; it received only the committed offsets in restored topics", g.Name)
 	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	r.summary.Groups++
 	return nil
 }
@@ -318,7 +345,7 @@ func (r *restoring) restoreUsers(ctx context.Context, users []json.RawMessage) e
 		}
 	}
 	var result backup.RestoreUsers
-	if err := r.step(ctx, "USERS", plan, &result); err != nil {
+	if err := r.step(ctx, r.client, "USERS", plan, &result); err != nil {
 		if r.isOpen || errors.Is(err, trunkline.ErrNotAuthenticated) || errors.Is(err, trunkline.ErrNotAllowed) {
 			r.note("Run the command again. If the server has users, use the credentials of an administrator, such as one from the backup.")
 		}

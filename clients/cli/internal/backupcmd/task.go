@@ -27,7 +27,8 @@ type task struct {
 
 	mu          sync.Mutex // guards the rest while there are workers
 	summary     summary
-	done, total int64 // offsets
+	noted       map[string]bool // the texts in summary.Notes that note has added
+	done, total int64           // offsets
 	shown       time.Time
 	width       int      // of the longest line of progress; more padding would wrap in a narrow terminal
 	warned      []string // the newest errors that were retried
@@ -48,7 +49,11 @@ func (t *task) start(s *shell.Shell, dir string) {
 func (t *task) note(format string, args ...any) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if text := fmt.Sprintf(format, args...); !slices.Contains(t.summary.Notes, text) {
+	if t.noted == nil {
+		t.noted = make(map[string]bool)
+	}
+	if text := fmt.Sprintf(format, args...); !t.noted[text] {
+		t.noted[text] = true
 		t.summary.Notes = append(t.summary.Notes, text)
 	}
 }
@@ -129,7 +134,7 @@ func (t *task) warn(err error) {
 	t.mu.Lock()
 	repeated := slices.Contains(t.warned, err.Error())
 	if !repeated {
-		t.warned = append(t.warned[max(0, len(t.warned)-2*writersAtOnce):], err.Error())
+		t.warned = append(t.warned[max(0, len(t.warned)-2*connectionsMax):], err.Error())
 	}
 	t.mu.Unlock()
 	if !repeated && !t.shell.JSON {

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"golang.org/x/sync/errgroup"
-
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/admin/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/admin/restorelog"
@@ -16,7 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
 )
 
-// writersAtOnce is the number of partitions that are restored at the same time, each over its own connection.
+// writersAtOnce is the least number of partitions that are restored at the same time, each over its own connection.
 const writersAtOnce = 4
 
 // writer restores one partition.
@@ -40,32 +38,10 @@ func (r *restoring) writeRecords(ctx context.Context) error {
 			}
 		}
 	}
-	rest := make(chan *writer, len(all))
-	for _, w := range all {
-		rest <- w
-	}
-	close(rest)
-	tasks, ctx := errgroup.WithContext(ctx)
-	for i := range min(len(all), writersAtOnce) {
-		c := r.client
-		if i > 0 {
-			var err error
-			if c, err = r.shell.Dial(ctx); err != nil {
-				break // fewer connections also do the work
-			}
-			defer c.Close()
-		}
-		tasks.Go(func() error {
-			for w := range rest {
-				w.to = c
-				if err := w.run(ctx); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-	}
-	return tasks.Wait()
+	return r.forEach(ctx, len(all), max(writersAtOnce, connectionsFor(len(all))), func(ctx context.Context, c *trunkline.Client, i int) error {
+		all[i].to = c
+		return all[i].run(ctx)
+	})
 }
 
 // run writes the partition. After a failure it asks where the log ends, and continues there.
