@@ -44,9 +44,9 @@ func (m *Monitor) Accountz(o AccountzOptions) (*Accountz, *Fault) {
 	case !isAccount(o.Account):
 		return nil, errNoAccount(o.Account)
 	}
-	stats := m.opt.Clients.Stats()
+	stats := m.opt.Clients.Totals()
 	return &Accountz{head: m.head(), Detail: &accountInfo{
-		Name: jsapi.Account, Complete: true, JetStream: true, Connections: len(stats.Open), Subscriptions: countSubscriptions(&stats),
+		Name: jsapi.Account, Complete: true, JetStream: true, Connections: stats.Open, Subscriptions: stats.Subscriptions,
 	}}, nil
 }
 
@@ -75,10 +75,10 @@ type accountStat struct {
 func (m *Monitor) AccountStatz(o AccountStatzOptions) AccountStatz {
 	page := AccountStatz{head: m.head(), Accounts: []accountStat{}}
 	if len(o.Accounts) == 0 || slices.Contains(o.Accounts, jsapi.Account) {
-		stats := m.opt.Clients.Stats()
+		stats := m.opt.Clients.Totals()
 		page.Accounts = append(page.Accounts, accountStat{
-			ID: jsapi.Account, Name: jsapi.Account, Connections: len(stats.Open), WithLeafnodes: len(stats.Open),
-			Subscriptions: countSubscriptions(&stats), SlowConsumers: stats.SlowConsumers, flows: trafficOf(stats.Sum).flows(),
+			ID: jsapi.Account, Name: jsapi.Account, Connections: stats.Open, WithLeafnodes: stats.Open,
+			Subscriptions: stats.Subscriptions, SlowConsumers: stats.SlowConsumers, flows: trafficOf(stats.Traffic).flows(),
 		})
 	}
 	return page

@@ -87,7 +87,13 @@ func (m *Monitor) Connz(c *service.Client, o ConnzOptions) (*Connz, *Fault) {
 	case o.State == Closed:
 		return nil, newFault(http.StatusBadRequest, "closed connections are not supported, because the server keeps no list of them")
 	}
-	open := slices.DeleteFunc(m.opt.Clients.Stats().Open, func(one registry.ConnStats) bool { return !o.selects(c, &one) })
+	var open []registry.ConnStats
+	if o.ID == 0 {
+		open = m.opt.Clients.List()
+	} else if one, found := m.opt.Clients.Find(o.ID); found {
+		open = append(open, one)
+	}
+	open = slices.DeleteFunc(open, func(one registry.ConnStats) bool { return !o.selects(c, &one) })
 	slices.SortFunc(open, func(a, b registry.ConnStats) int { return cmp.Or(order(a, b), cmp.Compare(a.ID, b.ID)) })
 	page := &Connz{head: m.head(), Total: len(open), Connections: []connInfo{}}
 	open, page.Page = cut(open, o.Page)
@@ -112,7 +118,7 @@ func (m *Monitor) Connz(c *service.Client, o ConnzOptions) (*Connz, *Fault) {
 }
 
 func (o *ConnzOptions) selects(c *service.Client, one *registry.ConnStats) bool {
-	if o.ID != 0 && o.ID != one.ID || o.User != "" && o.User != one.User || !isAccount(o.Account) {
+	if o.User != "" && o.User != one.User || !isAccount(o.Account) {
 		return false
 	}
 	return o.Subject == "" || slices.ContainsFunc(subscriptionsOf(c, one), func(sub subInfo) bool { return overlaps(sub.Subject, o.Subject) })
@@ -195,20 +201,26 @@ type subInfo struct {
 
 // Subsz describes the subscriptions of this broker's clients.
 func (m *Monitor) Subsz(c *service.Client, o SubszOptions) *Subsz {
-	var stats registry.Stats
-	if isAccount(o.Account) {
-		stats = m.opt.Clients.Stats()
+	page := &Subsz{head: m.head()}
+	var open []registry.ConnStats
+	switch {
+	case !isAccount(o.Account):
+	case o.Subscriptions:
+		open = m.opt.Clients.List()
+	default:
+		page.NumSubscriptions = m.opt.Clients.Totals().Subscriptions
 	}
-	slices.SortFunc(stats.Open, connOrders["cid"])
+	slices.SortFunc(open, connOrders["cid"])
 	var all []subInfo
-	for i := 0; o.Subscriptions && i < len(stats.Open); i++ {
-		for _, sub := range subscriptionsOf(c, &stats.Open[i]) {
+	for i := range open {
+		page.NumSubscriptions += open[i].Subscriptions
+		for _, sub := range subscriptionsOf(c, &open[i]) {
 			if o.Subject == "" || overlaps(sub.Subject, o.Subject) {
 				all = append(all, sub)
 			}
 		}
 	}
-	page := &Subsz{head: m.head(), NumSubscriptions: countSubscriptions(&stats), Total: len(all)}
+	page.Total = len(all)
 	page.List, page.Page = cut(all, o.Page)
 	return page
 }

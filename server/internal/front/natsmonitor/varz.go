@@ -98,30 +98,23 @@ type flow struct {
 
 func (t traffic) flows() flows { return flows{flow{t.OutMsgs, t.OutBytes}, flow{t.InMsgs, t.InBytes}} }
 
-func countSubscriptions(stats *registry.Stats) (n int) {
-	for _, c := range stats.Open {
-		n += c.Subscriptions
-	}
-	return n
-}
-
-func (m *Monitor) usage(c *service.Client, stats *registry.Stats) usage {
+func (m *Monitor) usage(c *service.Client, stats *registry.Totals) usage {
 	return usage{
 		Start: m.opt.Start, Mem: host.ResidentBytes(os.Getpid()), Cores: runtime.NumCPU(), Processors: runtime.GOMAXPROCS(0),
-		CPU: m.cpu.percent(time.Now(), cpuTime()), Connections: len(stats.Open), TotalConnections: stats.Total,
-		Subscriptions: countSubscriptions(stats), SlowConsumers: stats.SlowConsumers,
+		CPU: m.cpu.percent(time.Now(), cpuTime()), Connections: stats.Open, TotalConnections: stats.Accepted,
+		Subscriptions: stats.Subscriptions, SlowConsumers: stats.SlowConsumers,
 		JetStream: jetStreamVarz{Stats: m.opt.JetStream.Stats(c.Monitor().StoredBytes()), Meta: m.opt.JetStream.MetaCluster()},
 	}
 }
 
 // Varz describes this broker.
 func (m *Monitor) Varz(c *service.Client) Varz {
-	stats := m.opt.Clients.Stats()
+	stats := m.opt.Clients.Totals()
 	links := c.Monitor().Links()
 	v := Varz{
 		head: m.head(), ServerName: m.opt.Name, Version: answer.NATSLevel, Go: runtime.Version(), ConnectURLs: m.opt.Service.Addresses(true),
 		AuthRequired: m.opt.Service.Gate().NeedsLogin(), TLSRequired: m.opt.TLS.IsRequired(), Uptime: uptime(time.Since(m.opt.Start)),
-		Routes: len(links), Remotes: len(links), Limits: *m.limits.Load(), usage: m.usage(c, &stats), traffic: trafficOf(stats.Sum),
+		Routes: len(links), Remotes: len(links), Limits: *m.limits.Load(), usage: m.usage(c, &stats), traffic: trafficOf(stats.Traffic),
 	}
 	v.clientTraffic = clientTraffic(v.traffic)
 	v.Host, v.Port = splitAddress(m.opt.Address)
@@ -156,8 +149,8 @@ type routeStat struct {
 }
 
 func (m *Monitor) statsz(c *service.Client) *statsz {
-	stats := m.opt.Clients.Stats()
-	s := &statsz{usage: m.usage(c, &stats), flows: trafficOf(stats.Sum).flows(), ActiveAccounts: 1}
+	stats := m.opt.Clients.Totals()
+	s := &statsz{usage: m.usage(c, &stats), flows: trafficOf(stats.Traffic).flows(), ActiveAccounts: 1}
 	s.SentToClients = s.Sent
 	s.ReceivedFromClients = s.Received
 	for _, r := range m.Routez(c).Routes {

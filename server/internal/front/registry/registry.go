@@ -35,7 +35,7 @@ type Registry struct {
 	max    atomic.Int64
 
 	mu     sync.Mutex
-	open   map[Conn]uint64 // with their ids
+	open   map[uint64]Conn // by id
 	closed Traffic         // of the connections that have ended
 }
 
@@ -51,38 +51,38 @@ func (r *Registry) Add(c Conn, id uint64, exempt bool) *errcode.Error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if int64(len(r.open)) >= r.max.Load() && !exempt {
-		var oldest Conn
-		for other, id := range r.open {
-			if other.IsStranger() && (oldest == nil || id < r.open[oldest]) {
-				oldest = other
+		var oldest uint64
+		for otherID, other := range r.open {
+			if other.IsStranger() && (oldest == 0 || otherID < oldest) {
+				oldest = otherID
 			}
 		}
-		if oldest == nil {
+		if oldest == 0 {
 			return errcode.New(errcode.LimitExceeded, fmt.Sprintf("the server has %d connections", len(r.open)), "close one, or raise limits.connections")
 		}
-		oldest.Evict()
+		r.open[oldest].Evict()
 	}
 	if r.open == nil {
-		r.open = make(map[Conn]uint64)
+		r.open = make(map[uint64]Conn)
 	}
-	r.open[c] = id
+	r.open[id] = c
 	return nil
 }
 
 // Remove ends the registration of a connection.
 func (r *Registry) Remove(c Conn) {
-	traffic := c.Stats().Traffic
+	last := c.Stats()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.open, c)
-	r.closed.add(traffic)
+	delete(r.open, last.ID)
+	r.closed.add(last.Traffic)
 }
 
 // snapshot returns the open connections, and the traffic of all others.
 func (r *Registry) snapshot() ([]Conn, Traffic) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Collect(maps.Keys(r.open)), r.closed
+	return slices.Collect(maps.Values(r.open)), r.closed
 }
 
 // Shed closes connections while the pending data of all connections exceeds the budget. It begins with the connection

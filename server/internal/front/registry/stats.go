@@ -44,31 +44,55 @@ type ConnStats struct {
 // Subscription describes a subscription. Queue is empty if it has no queue group.
 type Subscription struct{ ID, Subject, Queue string }
 
-// Stats describes all connections.
-type Stats struct {
-	Open  []ConnStats
-	Total int64   // connections since the start
-	Sum   Traffic // traffic of all connections since the start
+// Totals adds up all connections.
+type Totals struct {
+	Open          int
+	Subscriptions int
+	Pending       int   // bytes that wait to be sent
+	Accepted      int64 // connections since the start
+	Traffic             // since the start
 	// SlowConsumers is the number of clients that were disconnected because they did not read live messages.
 	SlowConsumers int64
 }
 
-// Stats describes the current connections, and counts the traffic since the start.
-func (r *Registry) Stats() Stats {
+// Totals counts the current connections, and the traffic since the start.
+func (r *Registry) Totals() Totals {
 	open, closed := r.snapshot()
-	all := Stats{Sum: closed, Total: int64(r.lastID.Load()), SlowConsumers: r.SlowConsumers.Load()}
+	all := Totals{Open: len(open), Accepted: int64(r.lastID.Load()), Traffic: closed, SlowConsumers: r.SlowConsumers.Load()}
 	for _, c := range open {
 		one := c.Stats()
-		all.Open = append(all.Open, one)
-		all.Sum.add(one.Traffic)
+		all.Subscriptions += one.Subscriptions
+		all.Pending += one.Pending
+		all.add(one.Traffic)
 	}
 	return all
+}
+
+// List describes the open connections.
+func (r *Registry) List() []ConnStats {
+	open, _ := r.snapshot()
+	all := make([]ConnStats, len(open))
+	for i, c := range open {
+		all[i] = c.Stats()
+	}
+	return all
+}
+
+// Find describes the open connection with an id.
+func (r *Registry) Find(id uint64) (_ ConnStats, found bool) {
+	r.mu.Lock()
+	c := r.open[id]
+	r.mu.Unlock()
+	if c == nil {
+		return ConnStats{}, false
+	}
+	return c.Stats(), true
 }
 
 // Clients describes the connections of clients. It leaves out those of other brokers and of the server itself.
 func (r *Registry) Clients(broker int32) []answer.Connection {
 	all := []answer.Connection{}
-	for _, one := range r.Stats().Open {
+	for _, one := range r.List() {
 		if one.Internal {
 			continue
 		}

@@ -162,16 +162,11 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		}
 	}
 
-	s := c.Clients.Stats()
-	subs, pending := 0, 0
-	for _, one := range s.Open {
-		subs += one.Subscriptions
-		pending += one.Pending
-	}
-	gauge(connections, float64(len(s.Open)))
-	counter(connectionsAll, s.Total)
-	gauge(subscriptions, float64(subs))
-	gauge(pendingBytes, float64(pending))
+	s := c.Clients.Totals()
+	gauge(connections, float64(s.Open))
+	counter(connectionsAll, s.Accepted)
+	gauge(subscriptions, float64(s.Subscriptions))
+	gauge(pendingBytes, float64(s.Pending))
 	counter(slowConsumers, s.SlowConsumers)
 	if c.Kafka != nil {
 		requests, refused := c.Kafka()
@@ -186,10 +181,10 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	for user, waited := range counts.Waited {
 		counter(quotaWaits, int64(waited/time.Second), user)
 	}
-	counter(messagesIn, s.Sum.MessagesIn)
-	counter(bytesIn, s.Sum.BytesIn)
-	counter(messagesOut, s.Sum.MessagesOut)
-	counter(bytesOut, s.Sum.BytesOut)
+	counter(messagesIn, s.MessagesIn)
+	counter(bytesIn, s.BytesIn)
+	counter(messagesOut, s.MessagesOut)
+	counter(bytesOut, s.BytesOut)
 
 	// guard has authorised the page, so the service refuses none of these calls.
 	status, _ := c.client.Monitor().Status()
