@@ -52,6 +52,9 @@ type OpenOptions struct {
 	// Reopened is called, with no lock held, when the log was opened again after a fence or a truncation. Readers may
 	// have got errors before, or may have read beyond the new end. May be nil.
 	Reopened func()
+	// Changed is called under the log's lock when the log goes offline, and when its start or size changes other than by an
+	// append. Package stream does not call it. May be nil.
+	Changed func()
 	// CheckTrim is called like BeforeTrim, and before it. After an error, nothing is deleted. May be nil.
 	CheckTrim func(ctx context.Context, to record.Offset) error
 	// BeforeTrim is called, with no lock held, before the records below an offset are deleted. May be nil.
@@ -297,6 +300,7 @@ func (l *Log) replaceLocked(a storage.Opened) (old []*segment) {
 	}
 	l.start = logStart{offset: a.LogStart, lost: a.LostStart}
 	l.gaps = a.GapsBelow
+	l.reportChangeLocked()
 	return old
 }
 
@@ -367,6 +371,7 @@ func (l *Log) closeFiles(to state, cause error) {
 	}
 	l.use.idle.Broadcast()
 	l.segments = nil // readers of these segments get ErrMoved; recovery creates new ones
+	l.reportChangeLocked()
 	l.mu.Unlock()
 	for _, s := range segments {
 		l.dir.releaseInode(s.inode)
@@ -504,6 +509,13 @@ func (l *Log) Stats() logio.Stats {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return logio.Stats{LogStart: l.start.offset, Confirmed: l.confirmed, Segments: len(l.segments), Bytes: l.bytesLocked(), Down: l.refusalLocked()}
+}
+
+// reportChangeLocked calls OpenOptions.Changed.
+func (l *Log) reportChangeLocked() {
+	if l.opt.Changed != nil {
+		l.opt.Changed()
+	}
 }
 
 // LogStart returns the offset of the first record.

@@ -44,6 +44,7 @@ func (l *Log) retryLater(p *Plugin, keep bool, err error) {
 	}
 	l.state = stateOffline
 	l.outage.reason = err
+	l.reportChangeLocked()
 	l.dir.logs.offline.Store(true)
 	l.outage.unanswered = errors.Is(err, storage.ErrNoAnswer)
 	l.outage.schedule.Fail(time.Now())

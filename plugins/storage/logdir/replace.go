@@ -230,6 +230,7 @@ func (l *Log) endSwapLocked(happened func(successor *segment) bool) {
 		return
 	}
 	l.segments = slices.Replace(slices.Clone(l.segments), at, end, s)
+	l.reportChangeLocked()
 	for _, part := range old {
 		l.dir.files.forget(part)
 	}

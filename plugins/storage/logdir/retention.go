@@ -322,6 +322,7 @@ func (l *Log) applyTrim(done storage.Trimmed) (record.Offset, error) {
 	}
 	removed := l.segments[:gone]
 	l.segments = append([]*segment(nil), l.segments[gone:]...)
+	l.reportChangeLocked()
 	l.mu.Unlock()
 	for _, s := range removed {
 		l.dir.files.forget(s)

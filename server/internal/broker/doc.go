@@ -8,7 +8,7 @@
 //
 // Broker itself makes the changes: create.go, alter.go, grow.go, delete.go, and reconcile.go and follow.go for those
 // that it finds in the metadata. Each other job has a type, and parts.go connects them:
-//   - Table has the served topics, and topicStore the stored ones.
+//   - Table has the served topics, and topicStore the stored ones. A TopicSum keeps totals over a Table.
 //   - Peers reaches the other brokers with the calls in calls.go. Levels says what all of them support.
 //   - A new partition needs a plan (partitioners), brokers and directories (provisioner), and its log (opener).
 //   - openQueue and lazyOpener open the partitions of existing topics.

@@ -111,7 +111,7 @@ func (op *opener) openAs(ctx context.Context, engine pluginpool.Engine, t *Topic
 	l, cut, err := engine.OpenLog(ctx, name, logdir.OpenOptions{
 		Create: o.create || o.replace, Replace: o.replace, Adopt: o.adopt, Epoch: o.epoch, Settings: logSettings(t),
 		Advance:  func(ctx context.Context) (record.Epoch, error) { return op.metadata.advanceEpoch(ctx, name) },
-		Reopened: reopened.notify, CheckTrim: reopened.checkTrim, KeepAll: op.peers.RetentionPaused, Wait: o.wait,
+		Reopened: reopened.notify, Changed: reopened.changed, CheckTrim: reopened.checkTrim, KeepAll: op.peers.RetentionPaused, Wait: o.wait,
 	})
 	if err != nil {
 		return nil, nil, err
@@ -161,6 +161,12 @@ type reopened struct {
 func (r *reopened) notify() {
 	if p := r.part.Load(); p != nil {
 		p.Reopened()
+	}
+}
+
+func (r *reopened) changed() {
+	if p := r.part.Load(); p != nil {
+		p.LogChanged()
 	}
 }
 

@@ -3,6 +3,8 @@ package broker
 import (
 	"maps"
 	"slices"
+
+	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
 // nameAndPatterns returns the name and the patterns of a topic, which may be nil.
@@ -35,4 +37,14 @@ func (tt *Table) overlapping(patterns ...string) (all []*Topic) {
 		all = append(all, tt.byName[name])
 	}
 	return all
+}
+
+// Storing returns the topics of All that store a subject which overlaps a pattern, ordered by name. It leaves out kept
+// copies, and does not visit the other topics.
+func (tt *Table) Storing(pattern string) []*Topic {
+	return slices.DeleteFunc(tt.overlapping(pattern), func(t *Topic) bool {
+		overlaps := func(subject string) bool { return address.Overlap(subject, pattern) }
+		isFoundByName := t.IsRecording() && !slices.ContainsFunc(t.Set.Patterns(), overlaps)
+		return t.Set.Restoring || t.Set.IsKept || isFoundByName
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/rules/patterntree"
@@ -22,6 +23,7 @@ import (
 // these. It is safe for concurrent use.
 type Table struct {
 	stopping <-chan struct{} // ends the waits for a change
+	sorted   atomic.Pointer[sortedNames]
 
 	mu         sync.RWMutex
 	byName     map[string]*Topic
@@ -213,6 +215,27 @@ func (tt *Table) Version() uint64 { return tt.changeLog.version.Load() }
 // All returns every served topic, without the broker's own.
 func (tt *Table) All() []*Topic {
 	return slices.DeleteFunc(tt.Stored(), func(t *Topic) bool { return t.Set.Restoring })
+}
+
+// sortedNames is a result of Names.
+type sortedNames struct {
+	version uint64
+	names   []string
+}
+
+// Names returns the sorted names of All. Calls share the result until a topic changes, so it must not be modified.
+func (tt *Table) Names() []string {
+	version := tt.Version() // before the topics
+	if known := tt.sorted.Load(); known != nil && known.version == version {
+		return known.names
+	}
+	var names []string
+	for _, t := range tt.All() {
+		names = append(names, t.Meta.Name)
+	}
+	slices.Sort(names)
+	tt.sorted.Store(&sortedNames{version, names})
+	return names
 }
 
 // Stored is All with those that are being restored.

@@ -1,7 +1,9 @@
 package broker
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"iter"
 	"sync"
@@ -52,6 +54,7 @@ type topicState struct {
 	recent recentKeys
 	first  firstEpochs
 	wait   firstWait
+	stream atomic.Pointer[decodedStream]
 
 	timeout  time.Duration        // of publishes
 	replicas *replication.Manager // nil: there is no cluster
@@ -65,6 +68,32 @@ func (t *Topic) MessageBytes() int {
 		return t.Set.MessageBytes
 	}
 	return t.Set.MessageLimit(t.state.defaultMessageBytes)
+}
+
+// decodedStream is a result of DecodeStream.
+type decodedStream struct {
+	text  json.RawMessage
+	value any
+}
+
+// DecodeStream returns Meta.Stream as a T, or the zero value if it is empty. Calls share the maps, slices and pointers in
+// the result until the stream changes, so these must not be modified.
+func DecodeStream[T any](t *Topic) T {
+	if t.state != nil {
+		if known := t.state.stream.Load(); known != nil && bytes.Equal(known.text, t.Meta.Stream) {
+			if value, ok := known.value.(T); ok {
+				return value
+			}
+		}
+	}
+	var value T
+	if len(t.Meta.Stream) > 0 {
+		_ = json.Unmarshal(t.Meta.Stream, &value) // the server has written it
+		if t.state != nil {
+			t.state.stream.Store(&decodedStream{t.Meta.Stream, value})
+		}
+	}
+	return value
 }
 
 // firstWait is the time limit of the requests that wait for the topic's partitions after a start.

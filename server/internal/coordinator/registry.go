@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 )
@@ -21,8 +22,9 @@ import (
 type registry struct {
 	env       *environment
 	removals  atomic.Uint64
-	joined    groupMarks // may have members that Expel checks
-	unindexed groupMarks // unbound groups that may use other topics than index.used has for them
+	joined    groupMarks      // may have members that Expel checks
+	unindexed groupMarks      // unbound groups that may use other topics than index.used has for them
+	consumers broker.TopicSum // see CountGroups
 
 	mu     sync.Mutex
 	byName map[string]*Group
@@ -161,6 +163,7 @@ func (r *registry) replace(all []catalog.Group, saved map[string]*entry.State, c
 		r.joined.remove(g)
 	}
 	r.index = groupIndex{}
+	r.consumers.MarkAll()
 	for _, meta := range all {
 		g := r.newGroup(meta)
 		if g.damage != "" {
@@ -180,6 +183,7 @@ func (r *registry) replace(all []catalog.Group, saved map[string]*entry.State, c
 func (r *registry) addLocked(g *Group) {
 	r.byName[g.meta.Name] = g
 	r.index.add(g)
+	r.markConsumersLocked(g)
 }
 
 // reindex is called after the settings of a group have changed.
@@ -189,6 +193,7 @@ func (r *registry) reindex(g *Group) {
 	if r.byName[g.meta.Name] == g {
 		r.index.remove(g)
 		r.index.add(g)
+		r.markConsumersLocked(g)
 	}
 }
 
@@ -199,6 +204,7 @@ func (r *registry) remove(g *Group) {
 	if r.byName[g.meta.Name] == g {
 		delete(r.byName, g.meta.Name)
 		r.index.remove(g)
+		r.markConsumersLocked(g)
 	}
 	r.joined.remove(g)
 	r.unindexed.remove(g)

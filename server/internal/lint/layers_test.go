@@ -261,7 +261,7 @@ var layers = map[string][]string{
 // those after it, the contracts of plugins and the protocol.
 var serverFolders = []string{
 	"program", "mirror", "quorum", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "placement",
-	"replica", "classicgroup", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "transform", "seeded", "lint",
+	"replica", "classicgroup", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "runningsum", "transform", "seeded", "lint",
 }
 
 // frontMay is what front ends may import of the server. They see the log only through service/handle. Package classicgroup has

@@ -96,9 +96,9 @@ func (m Monitor) Links() (all []BrokerLink) {
 }
 
 // StoredBytes returns Status.StoredBytes, without examining the broker.
-func (m Monitor) StoredBytes() (bytes int64) {
-	if m.May(Describe, Cluster()) {
-		_, bytes = m.countPartitions(m.broker.Topics().All())
+func (m Monitor) StoredBytes() int64 {
+	if !m.May(Describe, Cluster()) {
+		return 0
 	}
-	return bytes
+	return m.countPartitions()[sumStoredBytes]
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
+	"github.com/trunkline-mq/trunkline/server/internal/runningsum"
 )
 
 // Monitor reports numbers and findings for metrics and the console. Each method checks the caller's permissions.
@@ -40,9 +41,12 @@ func (m Monitor) Status() (Status, *errcode.Error) {
 	if err := m.Authorize(Describe, Cluster()); err != nil {
 		return Status{}, err
 	}
-	all := m.broker.Topics().All()
-	s := Status{Topics: len(all), Problems: make(map[string]int), InCluster: m.broker.InCluster(), Cleaner: m.broker.Cleaning().Cleaner().Totals()}
-	s.Partitions, s.StoredBytes = m.countPartitions(all)
+	counts := m.countPartitions()
+	s := Status{
+		Topics: int(counts[sumTopics]), StoredBytes: counts[sumStoredBytes],
+		Partitions: map[string]int{"online": int(counts[sumOnline]), "offline": int(counts[sumOffline]), "opening": int(counts[sumOpening])},
+		Problems:   make(map[string]int), InCluster: m.broker.InCluster(), Cleaner: m.broker.Cleaning().Cleaner().Totals(),
+	}
 	s.ReadLocal = m.broker.Reads().Local.Load()
 	s.ReadForwarded = m.broker.Reads().Forwarded.Load()
 	s.Tier = m.broker.Tiering().Usage()
@@ -60,11 +64,20 @@ func (m Monitor) Status() (Status, *errcode.Error) {
 	return s, nil
 }
 
-// countPartitions counts the partitions that this broker leads.
-func (m Monitor) countPartitions(all []*broker.Topic) (states map[string]int, bytes int64) {
-	states = map[string]int{"online": 0, "offline": 0, "opening": 0}
+// The indexes in the result of countPartitions.
+const (
+	sumTopics = iota
+	sumOnline
+	sumOffline
+	sumOpening
+	sumStoredBytes
+)
+
+// countPartitions counts all topics, and the partitions that this broker leads.
+func (m Monitor) countPartitions() runningsum.Counts {
 	self := m.broker.ID()
-	for _, t := range all {
+	return m.svc.partitions.OfLogs(m.broker.Topics(), func(t *broker.Topic) (runningsum.Counts, bool) {
+		counts := runningsum.Counts{sumTopics: 1}
 		for id := range partition.ID(t.Meta.Partitions) {
 			if leader, ok := t.Leader(int(id)); ok && leader != self {
 				continue
@@ -72,16 +85,16 @@ func (m Monitor) countPartitions(all []*broker.Topic) (states map[string]int, by
 			p, err := t.Open(id)
 			switch {
 			case err != nil, p != nil && p.Down() != nil:
-				states["offline"]++
+				counts[sumOffline]++
 			case p == nil:
-				states["opening"]++
+				counts[sumOpening]++
 			default:
-				states["online"]++
-				bytes += p.LocalLog().Stats().Bytes
+				counts[sumOnline]++
+				counts[sumStoredBytes] += p.LocalLog().Stats().Bytes
 			}
 		}
-	}
-	return states, bytes
+		return counts, counts[sumOnline] == int64(t.Meta.Partitions)
+	})
 }
 
 // Mirrors describes the mirrors for metrics, with all their topics. It returns nil, without asking other brokers, if this

@@ -129,7 +129,33 @@ const streamTime = askTime + 500*time.Millisecond
 func (s *API) Overview(ctx context.Context, c *service.Client, opt OverviewOptions) (o Overview, failure error) {
 	o = Overview{Now: time.Now().UTC(), Meta: s.MetaCluster(), Total: 1}
 	var all []streamDetail
-	var inMemory int64 // bytes
+	if opt.Details >= StreamDetails || !s.addTotals(ctx, c, &o) {
+		all, failure = s.addEachStream(ctx, c, &o, opt)
+	}
+	inMemory := o.Memory
+	o.Stats = s.Stats(o.Bytes - inMemory)
+	o.Memory = inMemory
+	if opt.Details >= AccountDetails {
+		o.Accounts = []account{{Name: Account, ID: Account, Stats: o.Stats, Streams: all}}
+	}
+	return o, failure
+}
+
+// addTotals sets the totals of a server that leads everything, without describing its streams. It returns false if
+// streams.Service.Totals does.
+func (s *API) addTotals(ctx context.Context, c *service.Client, o *Overview) bool {
+	total, ok := s.streams.For("").Totals(ctx, c)
+	if ok {
+		o.Streams, o.StreamsLed = total.Streams, total.Streams
+		o.Consumers, o.ConsumersLed = total.Consumers, total.Consumers
+		o.Messages, o.IsEstimate = total.Messages, total.IsEstimate
+		o.Bytes, o.Memory = total.Bytes, total.MemoryBytes
+	}
+	return ok
+}
+
+// addEachStream describes each stream and adds it to the totals. It returns the details that the options select.
+func (s *API) addEachStream(ctx context.Context, c *service.Client, o *Overview, opt OverviewOptions) (all []streamDetail, failure error) {
 	elsewhere := coordinators{api: s, client: c}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -162,19 +188,14 @@ func (s *API) Overview(ctx context.Context, c *service.Client, opt OverviewOptio
 			one.nameGroups()
 		}
 		if info.Config.Storage == "memory" {
-			inMemory += info.Local.Bytes
+			o.Memory += info.Local.Bytes
 		}
 		if opt.Details >= StreamDetails && (isLed || !opt.OnlyLed) {
 			s.streams.For(name).CountFewSubjects(ctx, name, &one.State)
 			all = append(all, one)
 		}
 	}
-	o.Stats = s.Stats(o.Bytes - inMemory)
-	o.Memory = inMemory
-	if opt.Details >= AccountDetails {
-		o.Accounts = []account{{Name: Account, ID: Account, Stats: o.Stats, Streams: all}}
-	}
-	return o, failure
+	return all, failure
 }
 
 // count adds a stream to the totals, and reports whether server leads it. Without a cluster, it makes server the leader,

@@ -89,6 +89,7 @@
 //     txnstate.Tracker.mu
 //   - watermark.mu → txnstate.Tracker.mu → derived.Keeper.mu or removal.Set.mu
 //   - watchers.mu → Changes.mu, or remote.Log.mu → removal.Set.mu or peer.Mesh.mu
+//   - any lock → those of package runningsum
 //   - inventory.mu → Backlog.mu, which is a leaf lock like Republishing.mu
 //
 // # Terms

@@ -140,6 +140,7 @@ func (p *Partition) Alter(s Settings) {
 		p.rules.wake()
 	}
 	p.tiering.leaderLog()
+	p.watchers.sums.Fire()
 }
 
 // Limits returns Settings.Limits.

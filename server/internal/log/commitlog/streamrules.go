@@ -129,6 +129,9 @@ func (sr *streamRules) raiseHighWatermark(l Log, next record.Offset) {
 
 // commitLocked sets the high watermark and the stable offset, and shows the removals that follow from the records below it.
 func (sr *streamRules) commitLocked(next record.Offset) (removed bool) {
+	if next != sr.watermark.load() {
+		defer sr.watchers.sums.Fire() // readers are woken only after the acknowledgements
+	}
 	advance := func() {
 		sr.txns.commitLocked(next)
 		sr.watermark.setLocked(next)

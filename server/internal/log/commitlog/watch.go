@@ -6,12 +6,14 @@ import (
 	"sync"
 
 	"github.com/trunkline-mq/trunkline/internal/system/wake"
+	"github.com/trunkline-mq/trunkline/server/internal/runningsum"
 )
 
 // watchers are the readers that wait for new records. Each commit wakes all of them and waits for none.
 type watchers struct {
-	route  *router         // a remote leader reports its commits only while there are watchers
-	closed <-chan struct{} // ends await
+	route  *router            // a remote leader reports its commits only while there are watchers
+	closed <-chan struct{}    // ends await
+	sums   runningsum.Trigger // see Partition.Arm
 
 	mu   sync.Mutex
 	list map[watcher]struct{}
@@ -53,7 +55,20 @@ func (w *watchers) remove(c watcher) {
 	}
 }
 
+// Arm marks a member of a sum at the next change of the partition's records, removals, size or settings, and when it goes
+// offline. A change that a request has made is reported before the response. Arm returns false if the partition can change
+// without a report.
+func (p *Partition) Arm(m runningsum.Marker) bool {
+	p.watchers.sums.Arm(m)
+	_, hasFiles := p.LocalLog().(lent)
+	return hasFiles && !p.NeedsRefresh() && !p.IsTiered() && !p.UsesTransactions() && p.Down() == nil
+}
+
+// LogChanged implements logdir.OpenOptions.Changed. Arm depends on it.
+func (p *Partition) LogChanged() { p.watchers.sums.Fire() }
+
 func (w *watchers) wake() {
+	w.sums.Fire()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for c := range w.list {

@@ -413,33 +413,22 @@ func (s *Service) StreamWithConsumers(ctx context.Context, c *service.Client,
 // the time of the first count, and the memory for later counts.
 const subjectsCounted = 1_000_000
 
-// Topics returns the sorted names of the topics that store a subject or pattern, or of all if it is empty. address.Fold
-// gives their names as streams.
+// Topics returns the sorted names of the topics that store a subject or pattern, or of all if it is empty. It leaves out
+// those that the client may not describe. address.Fold gives their names as streams. The result must not be modified.
 func (s *Service) Topics(c *service.Client, subject string) (names []string) {
-	for _, t := range s.visible(c) {
-		if subject == "" || !t.Set.IsKept && records(t, subject) {
+	if subject == "" {
+		names = s.broker.Topics().Names()
+	} else {
+		for _, t := range s.broker.Topics().Storing(subject) {
 			names = append(names, t.Meta.Name)
 		}
 	}
-	slices.Sort(names)
-	return names
-}
-
-// visible returns the topics that the client may describe.
-func (s *Service) visible(c *service.Client) []*broker.Topic {
-	return slices.DeleteFunc(s.broker.Topics().All(), func(t *broker.Topic) bool {
-		return !c.May(service.Describe, service.Topic(t.Meta.Name)) || c.HidesSettings(t.Meta.Name)
-	})
-}
-
-// records reports whether a topic stores records of a subject or pattern.
-func records(t *broker.Topic, subject string) bool {
-	for _, p := range configOf(t).Subjects {
-		if address.Overlap(p, subject) {
-			return true
-		}
+	if c.IsAdmin() {
+		return names
 	}
-	return false
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		return !c.May(service.Describe, service.Topic(name)) || c.HidesSettings(name)
+	})
 }
 
 // DeleteStream deletes a stream and its consumers.

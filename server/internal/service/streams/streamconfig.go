@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -284,11 +285,11 @@ type storedStream struct {
 }
 
 // stored reads the stream configuration from the metadata of a topic. It is empty if the API has not created the topic.
+// Calls share the contents of Config, so a change must replace its maps, slices and pointers.
 func stored(t *broker.Topic) storedStream {
-	s := storedStream{}
-	if len(t.Meta.Stream) > 0 {
-		_ = json.Unmarshal(t.Meta.Stream, &s) // written by encode
-	}
+	s := broker.DecodeStream[storedStream](t)
+	s.Migrated = slices.Clone(s.Migrated)
+	s.Uncounted = maps.Clone(s.Uncounted)
 	return s
 }
 

@@ -5,11 +5,9 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 
-	"github.com/trunkline-mq/trunkline/internal/admin/request"
 	"github.com/trunkline-mq/trunkline/internal/rules/group"
 	"github.com/trunkline-mq/trunkline/internal/system/iolock"
 	"github.com/trunkline-mq/trunkline/internal/system/wake"
@@ -41,6 +39,7 @@ type Role struct {
 	tasks       taskset.Set
 	lastCourier atomic.Uint64
 	tallies     tallies
+	sums        sums
 	advisories  *advisories
 
 	mu       iolock.Mutex
@@ -207,28 +206,4 @@ func (id consumerID) authorize(c *service.Client, action service.Action) *Fault 
 
 func (id consumerID) group() service.Resource {
 	return service.Group(group.QueueName(id.topic, id.name))
-}
-
-// Usage counts what a client may describe.
-type Usage struct {
-	Streams, Consumers int
-	Bytes              int64
-}
-
-// Usage counts the streams and consumers, and the bytes of the partitions that are online.
-func (s *Service) Usage(ctx context.Context, c *service.Client) (u Usage, _ *Fault) {
-	for _, t := range s.visible(c) {
-		u.Streams++
-		online, _ := extents(ctx, t) // libraries ask before they create a store, which another stream's outage must not prevent
-		for _, p := range online {
-			u.Bytes += p.bytes
-		}
-	}
-	all, err := service.DoStep(ctx, c, request.ListGroups{})
-	for _, g := range all.Groups {
-		if strings.Contains(g.Name, ":") {
-			u.Consumers++
-		}
-	}
-	return u, faultOf(err)
 }
