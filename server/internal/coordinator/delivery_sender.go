@@ -156,10 +156,12 @@ func (s *sender) startLocked() {
 	s.group.env.tasks.Go(s.run)
 }
 
-// tickLocked wakes the goroutine, and starts it if it has work without members.
+// tickLocked wakes the goroutine unless it is at rest, and starts it if it has work without members.
 func (s *sender) tickLocked() {
 	s.followPauseLocked()
-	s.signal()
+	if !s.saving.isAtRest {
+		s.signal()
+	}
 	if s.api.name != "" || s.saving.failed.Load() {
 		s.startLocked() // see updateAloneLocked and scheduleRetry
 	}

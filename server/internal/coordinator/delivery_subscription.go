@@ -54,11 +54,18 @@ func (m *Consumer) noteSent(p *sharedPartition, off record.Offset) {
 
 // Start begins the delivery. Call it when the answer to SUB was sent.
 func (m *Consumer) Start() {
+	if m.start() {
+		m.sender.group.effects.tick() // it cancels the tick at the inactive threshold, which would only wake the server
+	}
+}
+
+// start reports whether the member has started, and serves the clients of a JetStream consumer.
+func (m *Consumer) start() (isForAPI bool) {
 	s := m.sender
 	s.group.mu.Lock()
 	defer s.group.mu.Unlock()
 	if m.left || m.started {
-		return
+		return false
 	}
 	m.started = true
 	switch {
@@ -78,6 +85,7 @@ func (m *Consumer) Start() {
 	s.reportMissedLocked()
 	s.startLocked()
 	s.signal()
+	return m.waiter != nil && s.api.name != ""
 }
 
 // Progress reports that the socket has accepted this number of records, in their order, or that there is room again.

@@ -20,7 +20,7 @@ import (
 //	a new record, a truncation or a new leader      the watch of the log, or the subjectWatch
 //	a request, a subscriber, or a lifted refusal    Consumer.Progress
 //	a member joins or leaves, or a deletion         Consumer.Start, leaveLocked, Consumer.Fence
-//	other settings, a pause, or a new partition     alterLocked, Group.tick
+//	other settings, a pause, or a new partition     alterLocked, openTopicsLocked
 //	a seek or a redrive                             moveLocked, or the redrive itself
 //	progress to store, or a failure to store it     changedLocked, storeLocked
 //

@@ -41,6 +41,7 @@ func (f *fixture) lagOffsetAndSkipped() []int64 {
 func TestConsumerAtRestRunsOnlyToStoreItsPosition(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		r := f.rest()
+		f.group().tick()
 		f.pass(restTime / 2)
 		f.expect("rounds", r.rounds, 0)
 		f.expectStored("5")
@@ -61,6 +62,16 @@ func TestConsumerReturnsToRestWhileOtherSubjectsArePublished(t *testing.T) {
 		}
 		f.expect("rounds", r.rounds, 0)
 		f.expectStored("9")
+	})
+}
+
+func TestConsumerWithAClientHasNoTickAtItsInactiveThreshold(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.create(sharing+"inactive_threshold=5s", "{}")
+		f.subscribe().consumer.Leave()
+		f.settle()
+		f.subscribe()
+		f.expect("the next tick is later", time.Until(f.group().nextTick) > restTime/2, true)
 	})
 }
 
