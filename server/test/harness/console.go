@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/testenv"
 )
@@ -90,8 +91,9 @@ func (s *Server) Ports() Replacer {
 
 // Console is where commands are run: a directory of its own, with the binaries in the path and in bin.
 type Console struct {
-	Dir string
-	env []string
+	Dir     string
+	Timeout time.Duration // of each command
+	env     []string
 }
 
 // NewConsole returns a console whose commands use the server at url by default.
@@ -101,7 +103,7 @@ func NewConsole(t testing.TB, url string) *Console {
 	if err := os.Symlink(bin, filepath.Join(dir, "bin")); err != nil {
 		t.Fatal(err)
 	}
-	return &Console{Dir: dir, env: append(os.Environ(), "PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"), "TRUNKLINE_URL="+url,
+	return &Console{Dir: dir, Timeout: 2 * Patience, env: append(os.Environ(), "PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"), "TRUNKLINE_URL="+url,
 		"XDG_CONFIG_HOME="+filepath.Join(dir, "config"),
 		"GORACE=atexit_sleep_ms=0")} // binaries with the race detector otherwise wait a second before they end
 }
@@ -112,7 +114,7 @@ func (c *Console) Set(name, value string) { c.env = append(c.env, name+"="+value
 // Run runs a command in bash and returns its output and exit code.
 func (c *Console) Run(t testing.TB, command string) (out string, code string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), c.Timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-c", command)
 	cmd.Dir, cmd.Env = c.Dir, c.env
