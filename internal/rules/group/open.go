@@ -12,8 +12,8 @@ import (
 // openRecords holds the open records of a partition by offset. It is a map of short arrays, because most accesses are to the
 // neighbour of the last one.
 type openRecords struct {
-	chunks   map[record.Offset]*openChunk // by offset / chunkRecords
-	last     *openChunk                   // that was used last, or nil
+	chunks   map[record.Offset]*openChunk // the key is an offset divided by chunkRecords
+	last     *openChunk                   // the most recently used chunk, or nil
 	lastAt   record.Offset                // its key
 	count    int
 	unsent   int                 // records without a delivery

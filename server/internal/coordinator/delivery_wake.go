@@ -163,7 +163,7 @@ type subjectWatch struct {
 // logScan is how far a subjectWatch has read its log.
 type logScan struct {
 	seen        group.Range // offsets whose subjects were all compared with the waiters
-	truncations uint64      // of the log, when these offsets were read
+	truncations uint64      // the log's number of truncations when these offsets were read
 }
 
 // scanFromEnd returns a scan that begins after the records that a log has now.

@@ -143,7 +143,7 @@ func TestSubjectWatchReportsOnlyOffsetsWithoutARecordForTheWaiter(t *testing.T) 
 	}
 	for name, row := range map[string]struct {
 		scans       []scan
-		truncations uint64 // that the sender has followed
+		truncations uint64 // the number of truncations that the sender has followed
 		want        [2]group.Range
 	}{
 		"other subjects":     {[]scan{{0, 3, 0, "b"}}, 0, [2]group.Range{{}, {To: 3}}},

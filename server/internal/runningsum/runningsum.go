@@ -2,7 +2,7 @@
 // that have changed since the last total.
 //
 // Members report no amounts, which could drift from their state. They only fire a Trigger after a change, and the next
-// total measures them again. While nobody asks for totals, a change costs one atomic load.
+// total measures them again. Between two totals, each further change costs only one atomic load.
 //
 // Lock order: Trigger.mu → Sum.mu. Neither is held during a callback, so both may be taken under any other lock.
 package runningsum

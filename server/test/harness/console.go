@@ -92,7 +92,7 @@ func (s *Server) Ports() Replacer {
 // Console is where commands are run: a directory of its own, with the binaries in the path and in bin.
 type Console struct {
 	Dir     string
-	Timeout time.Duration // of each command
+	Timeout time.Duration // the time limit for each command
 	env     []string
 }
 

@@ -35,7 +35,7 @@ type Registry struct {
 	max    atomic.Int64
 
 	mu     sync.Mutex
-	open   map[uint64]Conn // by id
+	open   map[uint64]Conn // the key is the connection's id
 	closed Traffic         // of the connections that have ended
 }
 

@@ -119,7 +119,8 @@ func (t *tail) find(f subjectlist.Filter, from record.Offset, visit subjectlist.
 	var name []byte
 	var records []uint32
 	for _, n := range numbers {
-		if records = t.appendRecords(records[:0], n, first); len(records) > 0 {
+		records = t.appendRecords(records[:0], n, first)
+		if len(records) > 0 {
 			name = append(name[:0], t.subjects[n].name...)
 			visit(name, records)
 		}

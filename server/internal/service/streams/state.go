@@ -118,7 +118,7 @@ type tallies struct {
 
 // recordID identifies a record. After a truncation, another record can have its offset.
 type recordID struct {
-	partition   weak.Pointer[commitlog.Partition] // a reopened partition counts its truncations anew
+	partition   weak.Pointer[commitlog.Partition] // reopening a partition resets its number of truncations
 	truncations uint64
 	offset      record.Offset
 }

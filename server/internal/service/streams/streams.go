@@ -144,7 +144,7 @@ type Service struct {
 	pushChecks pushChecks
 
 	mu       sync.Mutex
-	couriers map[consumerID]*courier     // of consumers whose clients want messages
+	couriers map[consumerID]*courier     // a consumer has a courier while its clients want messages
 	pushes   map[consumerID]pushConsumer // all push consumers
 }
 
