@@ -266,7 +266,7 @@ var serverFolders = []string{
 
 // frontMay is what front ends may import of the server. They see the log only through service/handle. Package classicgroup has
 // the messages of Kafka's groups.
-var frontMay = []string{"front", "service", "live", "classicgroup", "txn", "transport", "budget"}
+var frontMay = []string{"front", "service", "live", "classicgroup", "txn", "transport", "budget", "runningsum"}
 
 // rowOf returns what a package may import.
 func rowOf(pkg string, layers map[string][]string) (row []string, ok bool) {

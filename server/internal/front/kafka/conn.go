@@ -19,6 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
 	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
+	"github.com/trunkline-mq/trunkline/server/internal/runningsum"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 	"github.com/trunkline-mq/trunkline/server/internal/transport"
@@ -58,6 +59,13 @@ type seen struct {
 	records, content  atomic.Int64              // that it has produced
 	fetched           atomic.Int64              // bytes of batches
 	bytesIn, bytesOut atomic.Int64
+	changed           runningsum.Trigger // fired by add
+}
+
+// add adds to one of the counts of traffic.
+func (s *seen) add(count *atomic.Int64, n int64) {
+	count.Add(n)
+	s.changed.Fire()
 }
 
 // answersMax is more than the requests that any client has in flight, except with acks=0.
@@ -163,6 +171,12 @@ func (c *conn) Stats() registry.ConnStats {
 		one.Lang, one.ClientVersion = software[0], software[1]
 	}
 	return one
+}
+
+// Arm implements registry.Conn.
+func (c *conn) Arm(m runningsum.Marker) {
+	c.seen.changed.Arm(m)
+	c.memory.changed.Arm(m)
 }
 
 // Counted implements registry.Conn.

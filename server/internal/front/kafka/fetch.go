@@ -136,7 +136,7 @@ func (c *conn) sendFetched(k *call, f *service.Fetch) {
 	wire.SetSize(e.bytes, total)
 	c.memory.add(copied)
 	defer c.memory.add(-copied)
-	c.seen.fetched.Add(total)
+	c.seen.add(&c.seen.fetched, total)
 	sent := 0
 	for i, p := range f.Parts {
 		if p.Batches != nil {
@@ -159,7 +159,7 @@ func (c *conn) sendBatches(e handle.Extent) error {
 		return err
 	}
 	c.flush()
-	c.seen.bytesOut.Add(size)
+	c.seen.add(&c.seen.bytesOut, size)
 	return cmp.Or(c.ctx.Err(), c.out.to.SendExtent(e))
 }
 

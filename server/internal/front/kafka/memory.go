@@ -7,11 +7,14 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/system/wake"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/runningsum"
 	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // memory counts the bytes of a connection's requests and answers.
 type memory struct {
+	changed runningsum.Trigger // fired when share changes
+
 	freed chan struct{} // one element: used has fallen
 
 	mu     sync.Mutex
@@ -28,6 +31,7 @@ func (m *memory) add(bytes int) int {
 	defer m.mu.Unlock()
 	if m.used += bytes; !m.closed {
 		m.share.Set(m.used + m.kept)
+		m.changed.Fire()
 	}
 	if bytes < 0 {
 		wake.Raise(m.freed)
@@ -48,6 +52,7 @@ func (m *memory) close() {
 	defer m.mu.Unlock()
 	m.closed = true
 	m.share.Set(0)
+	m.changed.Fire()
 }
 
 // lend counts the bytes of a stalled partition's queue, or returns nil if there is no room.

@@ -153,8 +153,8 @@ func (c *conn) admitBatch(ctx context.Context, topic string, part *kmsg.ProduceR
 	}
 	batches, err = o.target.Admit(ctx, b)
 	if err == nil {
-		c.seen.records.Add(int64(batches.Records))
-		c.seen.content.Add(int64(len(b)))
+		c.seen.add(&c.seen.records, int64(batches.Records))
+		c.seen.add(&c.seen.content, int64(len(b)))
 	}
 	return batches, err
 }

@@ -207,7 +207,7 @@ func (c source) Read(p []byte) (int, error) {
 	}
 	session := c.login.session.Load()
 	n, err := c.nc.Read(p[:session.Slice(gate.In, len(p))])
-	c.seen.bytesIn.Add(int64(n))
+	c.seen.add(&c.seen.bytesIn, int64(n))
 	session.Pace(gate.In, n, c.slowDown)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		err = errors.New(late)

@@ -176,7 +176,7 @@ func (c *conn) shareFetch(ctx context.Context, r *kmsg.ShareFetchRequest) kmsg.R
 		t := kmsg.ShareFetchResponseTopic{TopicID: topicID(ids[0].TopicID)}
 		for _, at := range ids {
 			t.Partitions = append(t.Partitions, fetchedShare(at.ID, results[at]))
-			c.seen.fetched.Add(int64(results[at].Bytes))
+			c.seen.add(&c.seen.fetched, int64(results[at].Bytes))
 		}
 		res.Topics = append(res.Topics, t)
 	}

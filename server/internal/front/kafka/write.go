@@ -91,7 +91,7 @@ func (c *conn) flush() {
 		return
 	}
 	n, err := c.out.to.Send(out)
-	c.seen.bytesOut.Add(int64(n))
+	c.seen.add(&c.seen.bytesOut, int64(n))
 	if err != nil {
 		c.abort()
 	}

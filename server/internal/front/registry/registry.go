@@ -11,11 +11,14 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/runningsum"
 )
 
 // Conn is a connection of any protocol. Its methods are safe for concurrent use, and do not block.
 type Conn interface {
 	Stats() ConnStats
+	// Arm marks a member of a sum at the next change of the traffic, the subscriptions or the pending bytes.
+	Arm(runningsum.Marker)
 	// Counted returns how many bytes of the budget the connection uses.
 	Counted() int
 	// Shed closes the connection at once, because it uses these bytes of the budget, which is exceeded.
@@ -33,6 +36,9 @@ type Registry struct {
 
 	lastID atomic.Uint64
 	max    atomic.Int64
+
+	adding sync.Mutex             // held, before mu, while sum and closed are added up or a connection moves between them
+	sum    runningsum.Sum[uint64] // of the open connections
 
 	mu     sync.Mutex
 	open   map[uint64]Conn // the key is the connection's id
@@ -66,23 +72,34 @@ func (r *Registry) Add(c Conn, id uint64, exempt bool) *errcode.Error {
 		r.open = make(map[uint64]Conn)
 	}
 	r.open[id] = c
+	r.sum.Mark(id)
 	return nil
 }
 
 // Remove ends the registration of a connection.
 func (r *Registry) Remove(c Conn) {
+	r.adding.Lock()
+	defer r.adding.Unlock()
 	last := c.Stats()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.open, last.ID)
+	r.sum.Remove(last.ID)
 	r.closed.add(last.Traffic)
 }
 
-// snapshot returns the open connections, and the traffic of all others.
-func (r *Registry) snapshot() ([]Conn, Traffic) {
+// snapshot returns the open connections.
+func (r *Registry) snapshot() []Conn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Collect(maps.Values(r.open)), r.closed
+	return slices.Collect(maps.Values(r.open))
+}
+
+// lookup returns an open connection, or nil.
+func (r *Registry) lookup(id uint64) Conn {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.open[id]
 }
 
 // Shed closes connections while the pending data of all connections exceeds the budget. It begins with the connection
@@ -100,8 +117,7 @@ func (r *Registry) Shed(ctx context.Context, b *budget.Budget) {
 		for b.Exceeded() {
 			var most Conn
 			bytes := 0
-			all, _ := r.snapshot()
-			for _, c := range all {
+			for _, c := range r.snapshot() {
 				if n := c.Counted(); n > bytes {
 					most, bytes = c, n
 				}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/runningsum"
 )
 
 // Traffic counts the input and output of one connection, or of several together.
@@ -55,22 +56,52 @@ type Totals struct {
 	SlowConsumers int64
 }
 
-// Totals counts the current connections, and the traffic since the start.
+// The indexes in Registry.sum.
+const (
+	sumSubscriptions = iota
+	sumPending
+	sumMessagesIn
+	sumMessagesOut
+	sumContentIn
+	sumContentOut
+	sumBytesIn
+	sumBytesOut
+)
+
+// Totals counts the current connections, and the traffic since the start. It visits only the connections that have changed.
 func (r *Registry) Totals() Totals {
-	open, closed := r.snapshot()
-	all := Totals{Open: len(open), Accepted: int64(r.lastID.Load()), Traffic: closed, SlowConsumers: r.SlowConsumers.Load()}
-	for _, c := range open {
-		one := c.Stats()
-		all.Subscriptions += one.Subscriptions
-		all.Pending += one.Pending
-		all.add(one.Traffic)
+	r.adding.Lock()
+	defer r.adding.Unlock()
+	sum := r.sum.Total(r.measure)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all := Totals{
+		Open: len(r.open), Subscriptions: int(sum[sumSubscriptions]), Pending: int(sum[sumPending]), Accepted: int64(r.lastID.Load()),
+		Traffic: r.closed, SlowConsumers: r.SlowConsumers.Load(),
 	}
+	all.add(Traffic{
+		MessagesIn: sum[sumMessagesIn], MessagesOut: sum[sumMessagesOut], ContentIn: sum[sumContentIn], ContentOut: sum[sumContentOut],
+		BytesIn: sum[sumBytesIn], BytesOut: sum[sumBytesOut],
+	})
 	return all
+}
+
+func (r *Registry) measure(id uint64, m runningsum.Marker) (_ runningsum.Counts, isLasting bool) {
+	c := r.lookup(id)
+	if c == nil {
+		return runningsum.Counts{}, true
+	}
+	c.Arm(m)
+	one := c.Stats()
+	return runningsum.Counts{
+		sumSubscriptions: int64(one.Subscriptions), sumPending: int64(one.Pending), sumMessagesIn: one.MessagesIn, sumMessagesOut: one.MessagesOut,
+		sumContentIn: one.ContentIn, sumContentOut: one.ContentOut, sumBytesIn: one.BytesIn, sumBytesOut: one.BytesOut,
+	}, true
 }
 
 // List describes the open connections.
 func (r *Registry) List() []ConnStats {
-	open, _ := r.snapshot()
+	open := r.snapshot()
 	all := make([]ConnStats, len(open))
 	for i, c := range open {
 		all[i] = c.Stats()
@@ -80,9 +111,7 @@ func (r *Registry) List() []ConnStats {
 
 // Find describes the open connection with an id.
 func (r *Registry) Find(id uint64) (_ ConnStats, found bool) {
-	r.mu.Lock()
-	c := r.open[id]
-	r.mu.Unlock()
+	c := r.lookup(id)
 	if c == nil {
 		return ConnStats{}, false
 	}

@@ -12,6 +12,7 @@ func (c *conn) allowed(p []byte) []byte { return p[:c.login.session.Load().Slice
 // received counts the bytes of a read, and waits for the quota.
 func (c *conn) received(n int) {
 	c.seen.bytes.Add(int64(n))
+	c.seen.changed.Fire()
 	c.login.session.Load().Pace(gate.In, n, c.slowDown)
 }
 

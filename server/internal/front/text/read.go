@@ -17,6 +17,7 @@ func (c *conn) read() error {
 	var cmd line.Command
 	n, err := c.parser.Buffered(), error(nil) // commands may have arrived before the greeting was sent
 	c.seen.bytes.Add(int64(n))
+	c.seen.changed.Fire()
 	input := 0 // buffered bytes that were reported to the budget
 	for {
 		if n > 0 {
@@ -81,6 +82,7 @@ func (c *conn) handleAll(cmd *line.Command) error {
 	defer func() {
 		c.seen.messages.Add(published)
 		c.seen.content.Add(int64(content))
+		c.seen.changed.Fire()
 	}()
 	for {
 		c.flush()

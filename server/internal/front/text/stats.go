@@ -6,6 +6,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/admin/command"
 	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
+	"github.com/trunkline-mq/trunkline/server/internal/runningsum"
 )
 
 // seen identifies a connection and counts its input, for monitoring.
@@ -15,6 +16,13 @@ type seen struct {
 	client atomic.Pointer[command.Connect] // the newest CONNECT; nil before the first
 	// Counts of the input, see Traffic. The reader updates them once per read from the socket.
 	messages, content, bytes atomic.Int64
+	changed                  runningsum.Trigger // fired after a change of the counts or of the subscriptions
+}
+
+// Arm implements registry.Conn.
+func (c *conn) Arm(m runningsum.Marker) {
+	c.seen.changed.Arm(m)
+	c.box.Arm(m)
 }
 
 // Stats implements registry.Conn.

@@ -124,6 +124,7 @@ func (c *conn) subscribe(sub *subscription) *errcode.Error {
 		return err
 	}
 	c.subs.put(sub)
+	c.seen.changed.Fire()
 	sub.core.Start(c.ok)
 	if joined {
 		sub.queue.start()
@@ -213,6 +214,7 @@ func (s *subscription) unregister() {
 	defer l.mu.Unlock()
 	if l.all[string(s.SID)] == s {
 		delete(l.all, string(s.SID))
+		s.conn.seen.changed.Fire()
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
+	"github.com/trunkline-mq/trunkline/server/internal/runningsum"
 	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
@@ -73,13 +74,15 @@ type sent struct {
 	content  int64 // bytes of the headers and payloads of messages
 	bytes    int64 // all bytes
 
-	timed       int64     // value of messages at lastMessage
-	lastMessage time.Time // time of the last write that followed a new message
+	timed       int64              // value of messages at lastMessage
+	lastMessage time.Time          // time of the last write that followed a new message
+	changed     runningsum.Trigger // see Outbox.Arm
 }
 
 // addWrite counts a write to the socket. It reads the clock once for all messages of that write.
 func (s *sent) addWrite(bytes int64) {
 	s.bytes += bytes
+	s.changed.Fire()
 	if s.timed != s.messages {
 		s.timed = s.messages
 		s.lastMessage = time.Now()
@@ -105,6 +108,9 @@ func (b *Outbox) Sent() Sent {
 		LastMessage: b.sent.lastMessage,
 	}
 }
+
+// Arm marks a member of a sum at the next change of Sent.
+func (b *Outbox) Arm(m runningsum.Marker) { b.sent.changed.Arm(m) }
 
 // pending counts the memory in use for this connection in addition to buf and held.
 type pending struct {
@@ -138,6 +144,7 @@ func New(o Options) *Outbox {
 
 // countLocked reports this connection's pending bytes to the budget that all connections share.
 func (b *Outbox) countLocked() {
+	b.sent.changed.Fire()
 	if b.dead {
 		b.pending.share.Set(b.pending.staged)
 		return

@@ -93,6 +93,7 @@ func (s *Stream) Send(encode func(dst []byte) []byte) Delivery {
 
 // countLocked counts a message with its line, its headers and its payload.
 func (s *Stream) countLocked(message []byte) Delivery {
+	s.box.sent.changed.Fire()
 	s.box.sent.messages++
 	s.box.sent.content += int64(max(len(message)-bytes.IndexByte(message, '\n')-len("\n\r\n"), 0))
 	if _, s.ended = s.quota.Claim(); s.ended {
