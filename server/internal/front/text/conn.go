@@ -83,7 +83,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c.stop = c.ctx.Done()
 	c.box = outbox.New(outbox.Options{
 		Limit: tuned.Pending, WriteDeadline: tuned.WriteDeadline, Budget: s.opt.Budget, Acknowledge: c.publishAcks, Own: c.subs.echo.Hide, Pacer: c,
-		Stalled: c.flush,
+		Stalled: c.flush, NeedsExpire: func() { s.expiring.add(c) },
 	})
 	c.subs.echo.Pauser = c.box
 	c.groups.elsewhere = relay.Sessions{Box: c.box, Stop: c.stop, Owner: c}

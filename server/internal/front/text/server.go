@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/time/rate"
 
+	"github.com/trunkline-mq/trunkline/internal/system/wake"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -95,6 +96,8 @@ type Server struct {
 
 	failedHandshakes, kafkaClients rate.Sometimes // limit their log lines
 
+	expiring expiring
+
 	mu      sync.Mutex
 	conns   map[*conn]struct{}
 	closing bool
@@ -105,6 +108,7 @@ type Server struct {
 func NewServer(o Options) *Server {
 	s := &Server{opt: o, gate: o.Service.Gate(), conns: make(map[*conn]struct{}),
 		failedHandshakes: rate.Sometimes{Interval: time.Second}, kafkaClients: rate.Sometimes{Interval: time.Second}}
+	s.expiring.added = make(wake.Signal, 1)
 	s.Tune(o.Tuning)
 	return s
 }

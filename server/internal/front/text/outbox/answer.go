@@ -71,6 +71,9 @@ func (b *Outbox) Reserve(r Request) *Answer {
 	if len(r.Reply) > 0 {
 		b.orderAck(a)
 	}
+	if r.Partition != nil {
+		b.requestExpireLocked()
+	}
 	b.holdLocked(a)
 	return a
 }
@@ -175,18 +178,33 @@ func (a *Answer) closeLocked() {
 	a.outcome = handle.Outcome{N: int(n), Err: request.NoOutcome(a.req.Partition.Address())}
 }
 
-// Expire answers the publishes that are due at nowMS and have no outcome. Call it several times a second: it also
-// removes the finished publishes after a stalled one.
+// requestExpireLocked calls Options.NeedsExpire, unless the last request is still open.
+func (b *Outbox) requestExpireLocked() {
+	if !b.isExpiring && !b.dead && b.opt.NeedsExpire != nil {
+		b.isExpiring = true
+		b.opt.NeedsExpire()
+	}
+}
+
+// Expire answers the publishes that are due at nowMS and have no outcome. It also removes the finished publishes after a
+// stalled one. While publishes have no outcome, it asks for another call.
 func (b *Outbox) Expire(nowMS int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.isExpiring = false
 	b.expireUnansweredLocked(nowMS)
+	if b.unanswered.open > 0 {
+		b.requestExpireLocked()
+	}
 	b.sweepLocked()
 	for a := b.head; a != nil; a = a.next {
-		if a.settled || a.req.Partition == nil || a.req.Due == 0 || nowMS < a.req.Due {
+		if a.settled || a.req.Partition == nil {
 			continue
 		}
-		a.timeOutLocked()
+		b.requestExpireLocked()
+		if a.req.Due != 0 && nowMS >= a.req.Due {
+			a.timeOutLocked()
+		}
 	}
 }
 
@@ -272,6 +290,7 @@ func (b *Outbox) StartUnanswered(due int64) Unanswered {
 	defer b.mu.Unlock()
 	b.unanswered.open++
 	b.unanswered.due = max(b.unanswered.due, due)
+	b.requestExpireLocked()
 	return Unanswered{b, b.unanswered.round}
 }
 

@@ -95,6 +95,32 @@ func TestExpireAnswersEachLatePublishOnce(t *testing.T) {
 	}
 }
 
+func TestExpireIsRequestedOnlyWhilePublishesHaveNoOutcome(t *testing.T) {
+	for name, start := range map[string]func(*Outbox) (end func()){
+		"answered": func(b *Outbox) func() {
+			a := reservePublish(b, 1000)
+			return func() { a.Resolved(handle.Outcome{N: 1}) }
+		},
+		"unanswered": func(b *Outbox) func() { return b.StartUnanswered(1000).Done },
+		"killed": func(b *Outbox) func() {
+			reservePublish(b, 1000)
+			return b.Kill
+		},
+	} {
+		requests := 0
+		b := New(Options{Limit: 1 << 20, NeedsExpire: func() { requests++ }})
+		b.Reserve(Request{}) // a long poll
+		first, second := start(b), start(b)
+		b.Expire(0)
+		first()
+		second()
+		b.Expire(0)
+		if requests != 2 {
+			t.Errorf("%s: %d requests, want one for both publishes and one after the first check", name, requests)
+		}
+	}
+}
+
 // countedExtent counts the extents that are not released, and sends their number.
 type countedExtent struct {
 	count *atomic.Int32

@@ -8,7 +8,8 @@ import "github.com/trunkline-mq/trunkline/server/internal/service/handle"
 // others nor fills the queue with them. Acknowledgements on reply subjects keep their order within a partition.
 type order struct {
 	head, tail *Answer
-	queue      int // answers between head and tail
+	queue      int  // answers between head and tail
+	isExpiring bool // a call of Expire was requested and has not come yet
 
 	// newest has the last publish with a reply subject of each partition, until its acknowledgement is queued.
 	newest map[*handle.Partition]*Answer

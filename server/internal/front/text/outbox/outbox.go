@@ -37,6 +37,8 @@ type Options struct {
 	Own func(p *handle.Partition, base record.Offset, n int32)
 	// Stalled is called in the goroutine of a publish that asks for a loan, and may have to wait without one. It may be nil.
 	Stalled func()
+	// NeedsExpire asks for one call of Expire within a short time. It runs like an encode function, and may be nil.
+	NeedsExpire func()
 	// Pacer slows the output down; nil: nothing does.
 	Pacer socket.Pacer
 }
