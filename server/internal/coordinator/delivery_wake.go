@@ -25,10 +25,15 @@ import (
 //	progress to store, or a failure to store it     changedLocked, storeLocked
 //
 // A fence, a suspension and an unreadable log matter only when there is a record, which ends the rest. The position passes the
-// records of other subjects when it is needed (passUnselectedLocked), and after restTime at the latest.
+// records of other subjects when it is needed (passUnselectedLocked), and after passTime if it is stored.
 
-// restTime is how long a sender stays at rest without an event. It limits the age of the stored position.
-const restTime = 30 * time.Second
+const (
+	// restTime is how long a sender stays at rest without an event.
+	restTime = 30 * time.Second
+	// passTime is how long a stored position may stay before new records of other subjects. A later term cannot know the
+	// subjects of deleted records, so it would count these records as skipped.
+	passTime = time.Second
+)
 
 // A subjectWatch delays a delivery by one more goroutine, so a consumer watches the log itself while most records match.
 const (
@@ -73,7 +78,7 @@ func (s *sender) watchLocked(p *sharedPartition) {
 	p.watch.waiter = nil
 	log := p.log
 	if filter != "" {
-		p.watch.waiter = &subjectWaiter{patterns: s.filter.Patterns, wake: s.signal}
+		p.watch.waiter = &subjectWaiter{patterns: s.filter.Patterns, wake: s.signal, isStored: !s.group.meta.Volatile}
 		p.watch.stop = s.group.env.watchSubjects(log, p.watch.waiter)
 		return
 	}
@@ -133,6 +138,7 @@ func (s *sender) isAskedLocked() bool {
 type subjectWaiter struct {
 	patterns []string // immutable
 	wake     func()   // immutable; must not block
+	isStored bool     // immutable; the waiter is also woken within passTime after other records
 
 	// Guarded by subjectWatches.mu.
 	watch   *subjectWatch
@@ -157,6 +163,7 @@ type subjectWatch struct {
 
 	// Guarded by subjectWatches.mu. Only the watch's goroutine changes logScan.
 	waiters patterntree.Tree[*subjectWaiter]
+	stored  map[*subjectWaiter]bool // the waiters with isStored
 	logScan
 }
 
@@ -188,12 +195,16 @@ func (env *environment) watchSubjects(log *commitlog.Partition, waiter *subjectW
 	for _, pattern := range waiter.patterns {
 		w.waiters.Add(pattern, waiter)
 	}
+	if waiter.isStored {
+		put(&w.stored, waiter, true)
+	}
 	return func() {
 		all.mu.Lock()
 		defer all.mu.Unlock()
 		for _, pattern := range waiter.patterns {
 			w.waiters.Remove(pattern, waiter)
 		}
+		delete(w.stored, waiter)
 		if w.waiters.IsEmpty() {
 			w.stop()
 			delete(all.byLog, log)
@@ -210,29 +221,51 @@ func (env *environment) startSubjectWatch(log *commitlog.Partition) *subjectWatc
 		cancel()
 		log.Unwatch(changed)
 	}}
-	env.tasks.Go(func() {
-		for {
-			select {
-			case <-changed:
-			case <-ctx.Done():
-				return
-			}
-			subjects, next, ok := env.subjects.Of(log).Recent(ctx, scan.seen.To)
-			switch {
-			case !ok || scan.truncations != log.Truncations():
-				subjects = []string{">"} // the new subjects are unknown, so wake all waiters
-				scan = scanFromEnd(log)
-			case scan.seen.To < log.Log().LogStart(): // records may have been deleted before they were indexed
-				scan.seen = group.Range{From: next, To: next}
-			default:
-				scan.seen.To = next
-			}
-			for waiter := range env.watches.advance(w, scan, subjects) {
+	env.tasks.Go(func() { env.runSubjectWatch(ctx, w, log, changed) })
+	return w
+}
+
+func (env *environment) runSubjectWatch(ctx context.Context, w *subjectWatch, log *commitlog.Partition, changed <-chan struct{}) {
+	var pass <-chan time.Time // nil: the log has not changed since the stored positions were moved
+	for {
+		select {
+		case <-changed:
+			subjects, next := env.scanSubjects(ctx, log, w.logScan)
+			for waiter := range env.watches.advance(w, next, subjects) {
 				waiter.wake()
 			}
+			if pass == nil {
+				pass = time.After(passTime)
+			}
+		case <-pass:
+			pass = nil
+			env.watches.wakeStored(w)
+		case <-ctx.Done():
+			return
 		}
-	})
-	return w
+	}
+}
+
+// scanSubjects continues a scan, and returns the subjects of the new records. It returns ">" if some of them are unknown.
+func (env *environment) scanSubjects(ctx context.Context, log *commitlog.Partition, scan logScan) ([]string, logScan) {
+	subjects, next, ok := env.subjects.Of(log).Recent(ctx, scan.seen.To)
+	isTrimmed := scan.seen.To < log.Log().LogStart() // records may have been deleted before they were indexed
+	if !ok || isTrimmed || scan.truncations != log.Truncations() {
+		return []string{">"}, scanFromEnd(log)
+	}
+	scan.seen.To = next
+	return subjects, scan
+}
+
+// wakeStored wakes the waiters that must store their positions after the records of other subjects.
+func (all *subjectWatches) wakeStored(w *subjectWatch) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	for waiter := range w.stored {
+		if waiter.from < w.seen.To {
+			waiter.wake()
+		}
+	}
 }
 
 // advance moves a watch over records with these subjects, and returns the waiters that select one of them.

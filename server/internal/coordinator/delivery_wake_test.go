@@ -42,11 +42,50 @@ func TestConsumerAtRestRunsOnlyToStoreItsPosition(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		r := f.rest()
 		f.group().tick()
-		f.pass(restTime / 2)
+		f.pass(passTime / 2)
 		f.expect("rounds", r.rounds, 0)
 		f.expectStored("5")
-		f.pass(restTime / 2)
+		f.pass(passTime / 2)
 		f.expectStored("8")
+		r.rounds = 0
+		f.pass(restTime / 2)
+		f.expect("rounds without new records", r.rounds, 0)
+	})
+}
+
+func TestConsumerWithoutStorageRestsWhileOtherSubjectsArePublished(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.create(sharing+"filter=t.rare", `{"config":{"mem_storage":true}}`)
+		r := f.subscribe()
+		f.pass(2 * checkEvery)
+		r.rounds = 0
+		f.publish("t.other")
+		f.pass(restTime / 2)
+		f.expect("rounds", r.rounds, 0)
+	})
+}
+
+func TestDeletedRecordsOfOtherSubjectsAreNotSkippedAfterACrash(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.rest()
+		f.pass(passTime)
+		f.apply(trimTo(7))
+		f.restart()
+		r := f.subscribe()
+		f.expect("offset and skipped records", f.lagOffsetAndSkipped(), []int64{8, 0})
+		f.expect("notices", r.notices, []string{})
+	})
+}
+
+func TestConsumerAtRestReadsANewPartition(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		r := f.rest()
+		f.publish("t.rare")
+		f.ack(r, 0)
+		f.pass(2 * checkEvery)
+		f.expect("at rest", f.group().sender.saving.isAtRest, true)
+		f.growTopic(2) // the new partition has the same records
+		f.expect("delivered", r.got, offsets{8, 8})
 	})
 }
 

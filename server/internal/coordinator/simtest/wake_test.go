@@ -2,6 +2,7 @@ package simtest
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // With the fake clock, the test can detect a message that is delivered only by the consumer's periodic check, because
@@ -106,6 +108,34 @@ func TestIdlePushConsumerFollowsEventsAndDeadlines(t *testing.T) {
 		expect("the inactive threshold", 3*quiet, "")
 		if got := scenario.API(t, brokers[0], "CONSUMER.INFO.S.c", ""); !strings.Contains(got, "consumer not found") {
 			t.Fatalf("the consumer has not expired: %s", got)
+		}
+	})
+}
+
+func TestConsumerAtRestIsWokenAfterALeaderChange(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		_, made := scenario.CreateStream(t, c.Brokers[0], jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}, Replicas: 3})
+		scenario.CreateConsumer(t, made, jetstream.ConsumerConfig{Durable: "c", FilterSubject: "s.a", AckPolicy: jetstream.AckNonePolicy})
+		c.WaitReplicated()
+		coordinator := scenario.Coordinator(t, c.Brokers, "S:c")
+		js, err := scenario.NewJetStream(scenario.DialNATS(t, coordinator))
+		scenario.Must(t, err)
+		_, consumer := scenario.Reopen(t, coordinator, "S", "c")
+		batch, err := consumer.Fetch(4, jetstream.FetchMaxWait(time.Hour))
+		scenario.Must(t, err)
+		others := c.Others(coordinator)
+		for i, leader := range []int{others[0].ID, others[1].ID, coordinator.ID} {
+			scenario.Publish(t, js, "s.other", "x")
+			<-time.After(3 * time.Second)
+			rest := slices.DeleteFunc([]int{others[0].ID, others[1].ID, coordinator.ID}, func(id int) bool { return id == leader })
+			scenario.Must(t, coordinator.Query(fmt.Sprintf("CLUSTER MOVE S/0 to=%d,%d,%d", leader, rest[0], rest[1]), new(any)))
+			coordinator.WaitFor("S", "the leader has changed", func(p testcluster.Partition) bool { return p.Leader == leader })
+			scenario.Publish(t, js, "s.a", "x")
+			<-time.After(100 * time.Millisecond)
+			if got := len(batch.Messages()); got != i+1 {
+				t.Fatalf("%d messages after broker %d has become the leader, want %d", got, leader, i+1)
+			}
 		}
 	})
 }

@@ -2,6 +2,8 @@ package streams
 
 import (
 	"testing"
+
+	"github.com/trunkline-mq/trunkline/server/internal/live"
 )
 
 func TestPushSendsOnlyToItsOwnSubscribers(t *testing.T) {
@@ -36,4 +38,37 @@ func TestFlowControlReopensTheWindowOnlyForTheRightResponse(t *testing.T) {
 		expect(t, name, c.pushLocked(1, false), row.want)
 		c.finish("")
 	}
+}
+
+// The check for a new subscriber finds the courier, which has already decided to leave.
+func TestSubscriberThatMeetsALeavingCourierGetsANewOne(t *testing.T) {
+	f := withStream(t, "", "a")
+	id := consumerID{"S", "c"}
+	f.must(f.putConsumer(f.local, id.name, `"deliver_subject":"to"`))
+	leaving, fault := f.s.courierOf(f.Context(), f.topic(), id)
+	f.must(fault)
+	leaving.mu.Lock()
+	in := make(inbox, 1)
+	f.s.router.Add(live.NewSub(live.Options{Pattern: "to", Subscriber: in}))
+	f.s.pushChecks.take()
+	expect(t, "due beside the courier", f.s.isDue(id), false)
+	leaving.finishLocked("")
+	leaving.mu.Unlock()
+	leaving.member.Leave()
+	expect(t, "checked again", f.s.pushChecks.take()[id], true)
+	expect(t, "due", f.s.isDue(id), true)
+	expect(t, "joined", f.s.joinPush(id), true)
+	expect(t, "message", (<-in).text, "1")
+}
+
+func TestCourierLeavesAfterItsSubscriberHasLeftDuringADelivery(t *testing.T) {
+	c, _ := withStream(t, "", "").courier(`"deliver_subject":"gone"`)
+	c.push.hasSubscribers = true
+	c.push.bound = true
+	expect(t, "sent", c.pushLocked(1, false), false)
+	c.tick()
+	expect(t, "next tick", c.alarm.at, c.calmAt.Add(calmTime))
+	c.calmAt = c.calmAt.Add(-calmTime)
+	c.tick()
+	expect(t, "left", c.over, true)
 }
