@@ -131,6 +131,28 @@ func (t *Topic) Leader(id int) (broker int32, ok bool) {
 	return a.Leader, ok
 }
 
+// IsLedBy reports whether the assignment of a partition names a broker as the leader. It is true if there is no cluster.
+func (t *Topic) IsLedBy(id partition.ID, broker int32) bool {
+	leader, inCluster := t.Leader(int(id))
+	return !inCluster || leader == broker
+}
+
+// HasReplica reports whether a broker has a replica of a partition. It is true if there is no cluster.
+func (t *Topic) HasReplica(id partition.ID, broker int32) bool {
+	a, inCluster := t.Assignment(int(id))
+	return !inCluster || slices.Contains(a.Replicas, broker)
+}
+
+// HasAnyReplica reports whether HasReplica is true for one of the partitions.
+func (t *Topic) HasAnyReplica(broker int32) bool {
+	for id := range partition.ID(t.Meta.Partitions) {
+		if t.HasReplica(id, broker) {
+			return true
+		}
+	}
+	return false
+}
+
 // Lagging returns the replicas of a partition that were in sync, and no longer are. It asks no other broker.
 func (t *Topic) Lagging(id int) []int32 {
 	a, _ := t.Assignment(id)

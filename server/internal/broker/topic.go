@@ -19,6 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
+	"github.com/trunkline-mq/trunkline/server/internal/runningsum"
 	"github.com/trunkline-mq/trunkline/server/internal/transform"
 )
 
@@ -55,6 +56,8 @@ type topicState struct {
 	first  firstEpochs
 	wait   firstWait
 	stream atomic.Pointer[decodedStream]
+
+	assigned runningsum.Trigger // see Topic.ArmAssignments
 
 	timeout  time.Duration        // of publishes
 	replicas *replication.Manager // nil: there is no cluster

@@ -182,6 +182,7 @@ func (n *Node) Start(b *broker.Broker, clients Clients, subjects *live.Router) {
 	n.broker = b
 	n.opt.Disk.Attach(n, b.Peers())
 	n.replicas.OnTruncation(b.Topics().NoteTruncation)
+	n.replicas.OnAssignment(b.Topics().NoteAssignment)
 	n.replicas.OnElection(b.NoteLeadership)
 	n.clients = clients
 	n.subjects = interest.New(subjects, n.mesh.Links, n.Self().Incarnation, n.log)

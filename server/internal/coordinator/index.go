@@ -7,7 +7,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/rules/patterntree"
 	"github.com/trunkline-mq/trunkline/protocol/address"
-	"github.com/trunkline-mq/trunkline/server/internal/runningsum"
 )
 
 // groupIndex finds the groups that a change concerns without visiting the others. The lock of its registry guards it.
@@ -19,7 +18,6 @@ type groupIndex struct {
 	used        topicIndex              // of unbound
 	withLetters groupSet                // those with a topic for dead letters
 	stored      int                     // how many are not volatile
-	scoped      int                     // how many have a colon in their name
 }
 
 type groupSet = map[*Group]bool
@@ -49,9 +47,6 @@ func (x *groupIndex) add(g *Group) {
 	if !g.meta.Volatile {
 		x.stored++
 	}
-	if strings.Contains(g.meta.Name, ":") {
-		x.scoped++
-	}
 	g.room.fixed = fixedBytes(&g.meta)
 	if g.state.Size().Positions == 0 && g.room.awaited == 0 {
 		g.room.reserved = g.env.reservedBytes(g.meta.Name)
@@ -78,9 +73,6 @@ func (x *groupIndex) remove(g *Group) {
 	x.sorted = slices.Delete(x.sorted, i, i+1)
 	if !g.meta.Volatile {
 		x.stored--
-	}
-	if strings.Contains(g.meta.Name, ":") {
-		x.scoped--
 	}
 	g.uncount()
 	delete(x.withLetters, g)
@@ -189,43 +181,4 @@ func (r *registry) countConsumers(topic string) (n int, exact bool) {
 		return 0, true
 	}
 	return len(s.patterns), len(s.topicIDs) == 0 || id != "" && s.perID[id] == len(s.topicIDs)
-}
-
-// markConsumersLocked is called after a group was added to the index or removed from it.
-func (r *registry) markConsumersLocked(g *Group) {
-	switch topic, isConsumer := streamOf(g); {
-	case !isConsumer:
-	case r.index.streams[topic] == nil:
-		r.consumers.Remove(topic)
-	default:
-		r.consumers.Mark(topic)
-	}
-}
-
-// GroupCounts counts the groups of a coordinator.
-type GroupCounts struct {
-	Scoped    int // the groups of List with a colon in their name
-	Consumers int // the sum of CountConsumers over the served topics
-}
-
-// CountGroups visits only the topics that have changed, or whose consumers have. It returns false while the groups are not
-// in service, or some may be orphans.
-func (c *Coordinator) CountGroups() (_ GroupCounts, exact bool) {
-	if !c.Runs() {
-		return GroupCounts{}, false
-	}
-	r := c.groups
-	r.consumers.Follow(c.env.broker.Topics())
-	exact = true
-	total := r.consumers.Total(func(topic string, _ runningsum.Marker) (runningsum.Counts, bool) {
-		n, isExact := r.countConsumers(topic)
-		exact = exact && isExact
-		if c.env.topics.lookup(topic) == nil {
-			n = 0
-		}
-		return runningsum.Counts{int64(n)}, isExact
-	})
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return GroupCounts{Scoped: r.index.scoped, Consumers: int(total[0])}, exact
 }

@@ -16,15 +16,16 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/runningsum"
 )
 
 // registry has the groups of a coordinator, and creates new ones (register.go). It is safe for concurrent use.
 type registry struct {
 	env       *environment
 	removals  atomic.Uint64
-	joined    groupMarks      // may have members that Expel checks
-	unindexed groupMarks      // unbound groups that may use other topics than index.used has for them
-	consumers broker.TopicSum // see CountGroups
+	joined    groupMarks       // may have members that Expel checks
+	unindexed groupMarks       // unbound groups that may use other topics than index.used has for them
+	counts    broker.TopicSums // see CountGroups
 
 	mu     sync.Mutex
 	byName map[string]*Group
@@ -163,7 +164,7 @@ func (r *registry) replace(all []catalog.Group, saved map[string]*entry.State, c
 		r.joined.remove(g)
 	}
 	r.index = groupIndex{}
-	r.consumers.MarkAll()
+	r.counts.Each((*runningsum.Sum[string]).MarkAll)
 	for _, meta := range all {
 		g := r.newGroup(meta)
 		if g.damage != "" {
@@ -183,7 +184,7 @@ func (r *registry) replace(all []catalog.Group, saved map[string]*entry.State, c
 func (r *registry) addLocked(g *Group) {
 	r.byName[g.meta.Name] = g
 	r.index.add(g)
-	r.markConsumersLocked(g)
+	r.markCountsLocked(g)
 }
 
 // reindex is called after the settings of a group have changed.
@@ -193,7 +194,7 @@ func (r *registry) reindex(g *Group) {
 	if r.byName[g.meta.Name] == g {
 		r.index.remove(g)
 		r.index.add(g)
-		r.markConsumersLocked(g)
+		r.markCountsLocked(g)
 	}
 }
 
@@ -204,7 +205,7 @@ func (r *registry) remove(g *Group) {
 	if r.byName[g.meta.Name] == g {
 		delete(r.byName, g.meta.Name)
 		r.index.remove(g)
-		r.markConsumersLocked(g)
+		r.markCountsLocked(g)
 	}
 	r.joined.remove(g)
 	r.unindexed.remove(g)

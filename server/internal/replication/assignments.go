@@ -31,8 +31,9 @@ const (
 
 // assignments is this broker's copy of the assignments in the metadata store, and writes changes of them.
 type assignments struct {
-	elected atomic.Pointer[func(topicID string, id partition.ID)]               // see Manager.OnElection
-	handing atomic.Pointer[func(topicID string, id partition.ID) (undo func())] // see Manager.BeforeHandover
+	elected  atomic.Pointer[func(topicID string, id partition.ID)]               // see Manager.OnElection
+	assigned atomic.Pointer[func(topicID string)]                                // see Manager.OnAssignment
+	handing  atomic.Pointer[func(topicID string, id partition.ID) (undo func())] // see Manager.BeforeHandover
 
 	store   func(ctx context.Context) (metadata.Store, error)
 	changed func(id catalog.PartID)
@@ -107,6 +108,9 @@ func (s *assignments) note(id catalog.PartID, a catalog.Assignment) {
 		s.all[id] = noted{a, s.changes}
 	}
 	s.mu.Unlock()
+	if assigned := s.assigned.Load(); isNew && assigned != nil {
+		(*assigned)(id.TopicID)
+	}
 	if isNew {
 		s.changed(id)
 	}

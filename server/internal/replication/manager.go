@@ -295,6 +295,12 @@ func (m *Manager) OnTruncation(call func(topicID string)) {
 	m.assignments.truncated = call
 }
 
+// OnAssignment makes the manager call assigned after each change of an assignment. Call it before Start. assigned must not
+// block.
+func (m *Manager) OnAssignment(assigned func(topicID string)) {
+	m.assignments.assigned.Store(&assigned)
+}
+
 // OnElection makes the manager call elected when this broker begins to lead a partition that had a leader before. Call it
 // before Start. elected must not block.
 func (m *Manager) OnElection(elected func(topicID string, id partition.ID)) {

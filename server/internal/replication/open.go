@@ -154,7 +154,7 @@ func (p *part) openLog(replace bool) error {
 	t := p.topic.Load()
 	var l commitlog.Log
 	l, cut, err := t.OpenLog(p.work, p.served.Name, logdir.OpenOptions{
-		Create: replace, Replace: replace, Settings: t.Log, Wait: openWait, Reopened: p.served.Reopened,
+		Create: replace, Replace: replace, Settings: t.Log, Wait: openWait, Reopened: p.served.Reopened, Changed: p.served.LogChanged,
 		CheckTrim: func(ctx context.Context, to record.Offset) error {
 			return p.served.Deduplicator().BeforeTrim(ctx, l, to)
 		},

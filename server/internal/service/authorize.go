@@ -79,6 +79,12 @@ func (c *Caller) May(action Action, on Resource) bool {
 	return users.Decide(user, action, on).Allowed
 }
 
+// View returns what the caller's lists and totals include now.
+func (c *Caller) View() access.View { return c.svc.View(c.User()) }
+
+// View is Caller.View for the user of another broker's request.
+func (s *Service) View(user string) access.View { return s.users.Load().View(user) }
+
 // IsDenied reports whether a rule denies an action.
 func (c *Caller) IsDenied(action Action, on Resource) bool {
 	d := c.svc.users.Load().Decide(c.User(), action, on)

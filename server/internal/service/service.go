@@ -92,7 +92,7 @@ type Service struct {
 	sources    *sourcing.Runner
 	monitoring atomic.Pointer[MonitoringHandler]
 	history    history.Store
-	partitions broker.TopicSum                          // see Monitor.countPartitions
+	partitions broker.TopicSums                         // see Monitor.countPartitions
 	rates      atomic.Pointer[map[string]history.Value] // of its last step
 }
 

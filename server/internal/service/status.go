@@ -76,10 +76,10 @@ const (
 // countPartitions counts all topics, and the partitions that this broker leads.
 func (m Monitor) countPartitions() runningsum.Counts {
 	self := m.broker.ID()
-	return m.svc.partitions.OfLogs(m.broker.Topics(), func(t *broker.Topic) (runningsum.Counts, bool) {
+	return m.svc.partitions.OfLogs(m.broker, broker.Scope{}, func(t *broker.Topic) (runningsum.Counts, bool) {
 		counts := runningsum.Counts{sumTopics: 1}
 		for id := range partition.ID(t.Meta.Partitions) {
-			if leader, ok := t.Leader(int(id)); ok && leader != self {
+			if !t.IsLedBy(id, self) {
 				continue
 			}
 			p, err := t.Open(id)
@@ -93,7 +93,7 @@ func (m Monitor) countPartitions() runningsum.Counts {
 				counts[sumStoredBytes] += p.LocalLog().Stats().Bytes
 			}
 		}
-		return counts, counts[sumOnline] == int64(t.Meta.Partitions)
+		return counts, counts[sumOffline]+counts[sumOpening] == 0
 	})
 }
 

@@ -141,13 +141,12 @@ func (s *API) Overview(ctx context.Context, c *service.Client, opt OverviewOptio
 	return o, failure
 }
 
-// addTotals sets the totals of a server that leads everything, without describing its streams. It returns false if
-// streams.Service.Totals does.
+// addTotals sets the totals without describing the streams. It returns false if streams.Service.Totals does.
 func (s *API) addTotals(ctx context.Context, c *service.Client, o *Overview) bool {
 	total, ok := s.streams.For("").Totals(ctx, c)
 	if ok {
-		o.Streams, o.StreamsLed = total.Streams, total.Streams
-		o.Consumers, o.ConsumersLed = total.Consumers, total.Consumers
+		o.Streams, o.StreamsLed = total.Streams, total.StreamsLed
+		o.Consumers, o.ConsumersLed = total.Consumers, total.ConsumersLed
 		o.Messages, o.IsEstimate = total.Messages, total.IsEstimate
 		o.Bytes, o.Memory = total.Bytes, total.MemoryBytes
 	}

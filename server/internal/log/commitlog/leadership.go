@@ -19,6 +19,7 @@ func (p *Partition) rerouteLocked(next route) {
 	next.changed = make(chan struct{})
 	close(p.route.current.Swap(&next).changed)
 	p.tiering.leaderLog()
+	p.watchers.sums.Fire()
 	p.inFlight.changed.Broadcast()
 }
 

@@ -56,12 +56,12 @@ func (w *watchers) remove(c watcher) {
 }
 
 // Arm marks a member of a sum at the next change of the partition's records, removals, size or settings, and when it goes
-// offline. A change that a request has made is reported before the response. Arm returns false if the partition can change
-// without a report.
+// offline or gets another leader. A change that a request has made is reported before the response. Arm returns false if the
+// partition can change without a report, as it can unless this broker leads.
 func (p *Partition) Arm(m runningsum.Marker) bool {
 	p.watchers.sums.Arm(m)
 	_, hasFiles := p.LocalLog().(lent)
-	return hasFiles && !p.NeedsRefresh() && !p.IsTiered() && !p.UsesTransactions() && p.Down() == nil
+	return hasFiles && p.HasLeader() && !p.rules.lacksInventory() && !p.IsTiered() && !p.UsesTransactions() && p.Down() == nil
 }
 
 // LogChanged implements logdir.OpenOptions.Changed. Arm depends on it.

@@ -126,14 +126,8 @@ func (r *Role) otherBrokers() (all []PeerInfo) {
 	for _, v := range state.Voters {
 		isBehind[v.Broker] = !v.Running && !v.Joining
 	}
-	for _, t := range b.Topics().All() {
-		for partition := range int(t.Meta.Partitions) {
-			for _, id := range t.Lagging(partition) {
-				isBehind[id] = true
-			}
-		}
-	}
 	for _, m := range state.Members {
+		isBehind[m.ID] = isBehind[m.ID] || r.hasLaggingReplica(m.ID)
 		if m.ID == b.ID() && !isBehind[m.ID] {
 			continue
 		}

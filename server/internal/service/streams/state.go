@@ -2,7 +2,6 @@ package streams
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 	"weak"
@@ -55,7 +54,7 @@ func (s *Service) describeLogs(ctx context.Context, t *broker.Topic) (StreamInfo
 		first := min(p.log.Removed().Next(p.start), p.end)
 		live := p.log.Removed().Live(first, p.end)
 		state.Messages, state.Bytes, state.NumDeleted = state.Messages+live, state.Bytes+usage.Bytes, state.NumDeleted+int64(p.end-first)-live
-		if a, inCluster := t.Assignment(int(p.log.Name.ID)); !inCluster || slices.Contains(a.Replicas, s.broker.ID()) {
+		if t.HasReplica(p.log.Name.ID, s.broker.ID()) {
 			info.Local.Partitions++
 			info.Local.Messages += live
 			info.Local.Bytes += usage.Bytes

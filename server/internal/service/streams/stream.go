@@ -423,12 +423,11 @@ func (s *Service) Topics(c *service.Client, subject string) (names []string) {
 			names = append(names, t.Meta.Name)
 		}
 	}
-	if c.IsAdmin() {
+	view := c.View()
+	if view.ShowsAll() {
 		return names
 	}
-	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
-		return !c.May(service.Describe, service.Topic(name)) || c.HidesSettings(name)
-	})
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !view.ShowsStream(name) })
 }
 
 // DeleteStream deletes a stream and its consumers.

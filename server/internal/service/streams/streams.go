@@ -57,6 +57,7 @@ func NewRole(o Options) *Role {
 		cancel()
 	})
 	o.Broker.OnEvent(r.adviseEvent)
+	o.Broker.Peers().Calls().Register(callShare.Handler(r.serveShare))
 	r.at(o.Groups.Partitions()[0])
 	r.tasks.Go(r.runRepublishers)
 	r.tasks.Go(func() {

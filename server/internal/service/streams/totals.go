@@ -2,24 +2,30 @@ package streams
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/admin/request"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/runningsum"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
-// sums has the totals of all streams. They apply only to clients from which no stream or consumer is hidden.
+// sums has the totals of streams.
 type sums struct {
-	logs     broker.TopicSum // for Usage
-	messages broker.TopicSum // for Totals
+	topics   broker.TopicSums // see countTopics
+	logs     broker.TopicSums // the sizes of the logs that this broker leads
+	messages broker.TopicSums // the messages in these logs
+	lagging  broker.TopicSums // see hasLaggingReplica
 }
 
 // The indexes of the counts in sums.
 const (
-	sumStreams = iota
+	sumChecksum = iota // see checksumOf
+	sumStreams
+	sumHosted // streams with a replica on this broker
+	sumLed
 	sumBytes
 	sumMemoryBytes
 	sumMessages
@@ -34,32 +40,18 @@ type Usage struct {
 
 // Usage counts the streams and consumers, and the bytes of the partitions that are online.
 func (s *Service) Usage(ctx context.Context, c *service.Client) (Usage, *Fault) {
-	measure := func(t *broker.Topic) (runningsum.Counts, bool) {
-		counts := runningsum.Counts{sumStreams: 1}
-		online, fault := extents(ctx, t) // libraries ask before they create a store, which another stream's outage must not prevent
-		for _, p := range online {
-			counts[sumBytes] += p.bytes
-		}
-		return counts, fault == nil
+	topics := s.role.countTopics(c)
+	_, all := s.gatherShares(ctx, c, false)
+	u := Usage{Streams: int(topics[sumStreams]), Consumers: all.Groups, Bytes: all.Bytes}
+	if s.broker.InCluster() && all.Checksum != topics[sumChecksum] {
+		u.Bytes = s.recountBytes(ctx, c)
 	}
-	var total runningsum.Counts
-	if c.IsAdmin() {
-		total = s.role.sums.logs.OfLogs(s.broker.Topics(), measure)
-	} else {
-		for _, name := range s.Topics(c, "") {
-			if t := s.broker.Topics().Lookup([]byte(name)); t != nil {
-				counts, _ := measure(t)
-				total.Add(counts)
-			}
-		}
-	}
-	u := Usage{Streams: int(total[sumStreams]), Bytes: total[sumBytes]}
-	if groups, ok := s.countGroups(c); ok {
-		u.Consumers = groups.Scoped
+	if s.hasAllGroups(&all) {
 		return u, nil
 	}
-	all, err := service.DoStep(ctx, c, request.ListGroups{})
-	for _, g := range all.Groups {
+	u.Consumers = 0
+	list, err := service.DoStep(ctx, c, request.ListGroups{})
+	for _, g := range list.Groups {
 		if strings.Contains(g.Name, ":") {
 			u.Consumers++
 		}
@@ -67,66 +59,69 @@ func (s *Service) Usage(ctx context.Context, c *service.Client) (Usage, *Fault) 
 	return u, faultOf(err)
 }
 
-// countGroups returns the counts of the coordinator, if that has all groups and the client may describe them.
-func (s *Service) countGroups(c *service.Client) (_ coordinator.GroupCounts, ok bool) {
-	if !c.IsAdmin() || s.broker.InCluster() || len(s.role.opt.Groups.Partitions()) > 1 {
-		return coordinator.GroupCounts{}, false
-	}
-	return s.groups.CountGroups()
-}
-
-// Totals are the sums of the states of all streams.
-type Totals struct {
-	Streams, Consumers int
-	Messages, Bytes    int64
-	MemoryBytes        int64 // the part of Bytes in streams with memory storage
-	IsEstimate         bool  // see StreamState
-}
-
-// Totals visits only the streams that have changed. It returns false if the caller must describe each stream instead: in
-// a cluster, for a client that is no administrator, and while a stream or the consumers are unavailable.
-func (s *Service) Totals(ctx context.Context, c *service.Client) (_ Totals, ok bool) {
-	groups, ok := s.countGroups(c)
-	if !ok {
-		return Totals{}, false
-	}
-	total := s.role.sums.messages.OfLogs(s.broker.Topics(), func(t *broker.Topic) (counts runningsum.Counts, isLasting bool) {
-		if ok { // otherwise an outage could delay each stream
-			ctx, cancel := context.WithTimeout(ctx, refreshTime)
-			defer cancel()
-			var fault *Fault
-			counts, isLasting, fault = s.countMessages(ctx, t)
-			ok = fault == nil && ctx.Err() == nil
+// recountBytes asks the leader of each partition for its size.
+func (s *Service) recountBytes(ctx context.Context, c *service.Client) (bytes int64) {
+	for _, name := range s.Topics(c, "") {
+		t := s.broker.Topics().Lookup([]byte(name))
+		if t == nil {
+			continue
 		}
-		return counts, isLasting && ok
-	})
-	return Totals{
-		Streams: int(total[sumStreams]), Consumers: groups.Consumers, Messages: total[sumMessages], Bytes: total[sumBytes],
-		MemoryBytes: total[sumMemoryBytes], IsEstimate: total[sumEstimates] > 0,
-	}, ok
+		online, _ := extents(ctx, t) // libraries ask before they create a store, which another stream's outage must not prevent
+		for _, p := range online {
+			bytes += p.bytes
+		}
+	}
+	return bytes
 }
 
-// countMessages measures a stream for Totals. The counts are lasting if only a change of the logs can change them.
-func (s *Service) countMessages(ctx context.Context, t *broker.Topic) (counts runningsum.Counts, isLasting bool, _ *Fault) {
-	isLasting = s.applyLimits(ctx, t)
-	all, fault := extents(ctx, t)
-	if fault != nil {
-		return counts, false, fault
-	}
-	counts[sumStreams] = 1
-	for _, p := range all {
-		bytes := s.usage(ctx, t, &p).Bytes
-		counts[sumBytes] += bytes
-		counts[sumMessages] += p.log.Removed().Live(min(p.start, p.end), p.end)
-		mayHaveFailed := len(t.Meta.Stream) > 0 && bytes > 0 && bytes == p.bytes // usage then returns the size of the log
-		isLasting = isLasting && !mayHaveFailed
-	}
-	if t.Set.Stream.Config.Storage == "memory" {
-		counts[sumMemoryBytes] = counts[sumBytes]
-	}
-	if t.Set.UsesCompaction && counts[sumMessages] > 0 {
-		counts[sumEstimates] = 1
-	}
-	hasJobs := isQueue(t) && counts[sumMessages] > 0 // an acknowledgement changes no log until the limits are applied
-	return counts, isLasting && !hasJobs, nil
+// Totals are the sums of the states of the streams that a client may describe. Except for StreamsLed and ConsumersLed, they
+// count only what has a replica on this broker.
+type Totals struct {
+	Streams, Consumers       int
+	StreamsLed, ConsumersLed int
+	Messages, Bytes          int64
+	MemoryBytes              int64 // the part of Bytes in streams with memory storage
+	IsEstimate               bool  // see StreamState
+}
+
+// Totals visits only the streams that have changed. It returns false if the caller must describe each stream instead,
+// because a stream or some consumers are unavailable, or a leader has an earlier version.
+func (s *Service) Totals(ctx context.Context, c *service.Client) (_ Totals, ok bool) {
+	topics := s.role.countTopics(c)
+	own, all := s.gatherShares(ctx, c, true)
+	return Totals{
+		Streams: int(topics[sumHosted]), StreamsLed: int(topics[sumLed]), Consumers: all.Consumers, ConsumersLed: own.consumersLed,
+		Messages: all.Messages, Bytes: all.Bytes, MemoryBytes: all.MemoryBytes, IsEstimate: all.IsEstimate,
+	}, all.Checksum == topics[sumChecksum] && s.hasAllGroups(&all)
+}
+
+// countTopics counts the streams that a client may describe, and computes the checksum of all their partitions.
+func (r *Role) countTopics(c *service.Client) runningsum.Counts {
+	self := r.opt.Broker.ID()
+	return r.sums.topics.OfTopics(r.opt.Broker.Topics(), broker.Scope{View: c.View()}, func(t *broker.Topic) runningsum.Counts {
+		counts := runningsum.Counts{sumStreams: 1}
+		for id := range partition.ID(t.Meta.Partitions) {
+			counts[sumChecksum] += checksumOf(t, id)
+		}
+		if t.HasAnyReplica(self) {
+			counts[sumHosted] = 1
+		}
+		if t.IsLedBy(0, self) {
+			counts[sumLed] = 1
+		}
+		return counts
+	})
+}
+
+// hasLaggingReplica reports whether Topic.Lagging names a broker for any partition.
+func (r *Role) hasLaggingReplica(id int32) bool {
+	total := r.sums.lagging.OfTopics(r.opt.Broker.Topics(), broker.Scope{Broker: id}, func(t *broker.Topic) (counts runningsum.Counts) {
+		for partition := range int(t.Meta.Partitions) {
+			if slices.Contains(t.Lagging(partition), id) {
+				counts[sumStreams] = 1
+			}
+		}
+		return counts
+	})
+	return total[sumStreams] > 0
 }

@@ -4,7 +4,9 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/admin/request"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call/calltest"
 	"github.com/trunkline-mq/trunkline/server/internal/runningsum"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
@@ -20,8 +22,8 @@ func TestTotalsVisitOnlyChangedStreams(t *testing.T) {
 		f := withStream(t, fields, "ab")
 		f.addStream("other")
 		f.must(f.putConsumer(f.local, "c", ""))
-		staleIn := func(sum *broker.TopicSum) (names []string) {
-			sum.OfLogs(f.s.broker.Topics(), func(topic *broker.Topic) (runningsum.Counts, bool) {
+		staleIn := func(sum *broker.TopicSums) (names []string) {
+			sum.OfLogs(f.s.broker, broker.Scope{Broker: f.s.broker.ID()}, func(topic *broker.Topic) (runningsum.Counts, bool) {
 				names = append(names, topic.Meta.Name)
 				return runningsum.Counts{}, false
 			})
@@ -43,11 +45,27 @@ func TestTotalsOmitHiddenStreams(t *testing.T) {
 	f := withStream(t, "", "a")
 	f.addStream("other")
 	f.must(f.putConsumer(f.local, "c", ""))
-	c := f.allow("describe topic:other")
-	_, ok := f.s.Totals(t.Context(), c)
-	u, fault := f.s.Usage(t.Context(), c)
-	f.must(fault)
-	expect(t, "totals", []any{ok, u}, []any{false, Usage{Streams: 1}})
+	f.must(f.putConsumer(f.local, "d", ""))
+	for _, row := range []struct{ rules, want string }{
+		{"describe topic:other", "[true 1 0 0 1 0 false]"},
+		{"describe topic:S", "[true 1 0 1 1 0 true]"},
+		{"describe topic:>, describe group:S:c", "[true 2 1 1 2 1 true]"},
+		{"describe topic:other, describe group:>", "[true 1 0 0 1 2 false]"},
+		{"describe topic:>, describe group:>", "[true 2 2 1 2 2 true]"},
+	} {
+		c := f.allow(row.rules)
+		total, ok := f.s.Totals(t.Context(), c)
+		u, fault := f.s.Usage(t.Context(), c)
+		f.must(fault)
+		expect(t, row.rules, []any{ok, total.Streams, total.Consumers, total.Messages, u.Streams, u.Consumers, u.Bytes > 0}, row.want)
+	}
+}
+
+func TestShareCallKeepsItsReleasedJSON(t *testing.T) {
+	calltest.Command(t, callShare, shareArgs{"u", 2, true},
+		`{"name":"survey","topic":"","survey":{"about":"stream_totals","user":"u","broker":2,"messages":true}}`)
+	calltest.Result(t, callShare, share{1, 2, 3, 4, true, []partition.ID{0, 5}, 6, 7, 8},
+		`{"checksum":1,"bytes":2,"memory_bytes":3,"messages":4,"estimate":true,"coordinators":[0,5],"groups":6,"consumers":7}`)
 }
 
 func TestTopicsFindsStreamsBySubject(t *testing.T) {
