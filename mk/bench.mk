@@ -1,20 +1,20 @@
 # Benchmarks.
 
-.PHONY: bench bench-headline bench-peers test-bench-rules
+.PHONY: bench bench-headline bench-peers bench-wide test-bench-rules
 
 BENCH ?= .
 
 bench: ## run the benchmarks that match BENCH
 	$(GO) test -run '^$$' -bench '$(BENCH)' ./...
 
-# The statistics and the text of the headline figures need only these files. So the first tier can run their tests,
-# without compiling the servers and clients that the rest of their package imports.
+# The statistics and the text of the headline and wide figures need only these files. So the first tier can run their
+# tests, without compiling the servers and clients that the rest of their package imports.
 test: test-bench-rules
 test-bench-rules:
-	$(call go-test,bin/test,$(patsubst %,server/test/bench/%_test.go,interval report markdown))
+	$(call go-test,bin/test,$(patsubst %,server/test/bench/%_test.go,interval report markdown widetable))
 
-bench-headline bench-peers: export CGO_ENABLED := 0
-bench-headline bench-peers: export TRUNKLINE_TEST_REQUIRE := 1
+bench-headline bench-peers bench-wide: export CGO_ENABLED := 0
+bench-headline bench-peers bench-wide: export TRUNKLINE_TEST_REQUIRE := 1
 
 # ROWS=4,4-cloud,22 selects loads. Then, or with a shorter ROUND, the results are only printed. The run fails if it cannot
 # finish within LIMIT. RESULTS is a file that keeps the finished loads, so that a second run measures only the missing loads.
@@ -39,3 +39,15 @@ bench-peers: ## measure many more loads in short rounds, and write the results t
 	$(GO) test -run '^$$' -bench 'Peers$$' -benchtime 1x -timeout 0 ./server/test/bench \
 		-rows '$(ROWS)' -rounds $(ROUNDS) -round $(ROUND) -peers=$(PEERS) -bare=$(BARE) -other '$(abspath $(OTHER))' \
 		-results '$(abspath $(RESULTS))' $(if $(EQUAL),-equal '$(EQUAL)') -page '$(CURDIR)/bin/peers.md'
+
+# LOADS='kv|kafka-.*' selects loads by a regular expression for their whole names. SCALE multiplies their sizes, in steps
+# of 0.1. The lowest cost of ROUNDS rounds counts, and a row repeats its request for ROUND. Kafka begins no further warm-up
+# for a load after WARMUP. PROFILES is a regular expression for rows, whose CPU profiles of two seconds are saved in bin.
+bench-wide: ROUND := 400ms
+bench-wide: ROUNDS := 1
+bench-wide: SCALE := 1
+bench-wide: WARMUP := 2m
+bench-wide: ## measure the CPU time of over 300 operations beside nats-server and Kafka, and write the results to bin/wide.md
+	$(GO) test -run '^$$' -bench 'Wide$$' -benchtime 1x -timeout 0 ./server/test/bench \
+		-loads '$(value LOADS)' -scale $(SCALE) -rounds $(ROUNDS) -round $(ROUND) -warm-up $(WARMUP) \
+		-profiles '$(value PROFILES)' -page '$(CURDIR)/bin/wide.md'

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
@@ -26,51 +25,6 @@ func fillBucket(tb testing.TB, js jetstream.JetStream, keys int) jetstream.KeyVa
 		tb.Fatalf("the bucket has %d of %d keys", status.Values(), keys)
 	}
 	return kv
-}
-
-// BenchmarkBucket compares gets and puts of random keys with those of nats-server, which does not sync.
-func BenchmarkBucket(b *testing.B) {
-	describe()
-	const keys = 100_000
-	var buckets [2]jetstream.KeyValue
-	for i, s := range []streamServers{startTrunkline(b, 1).streams(), startJetStream(b, 1)} {
-		buckets[i] = fillBucket(b, s.connect(b, 0), keys)
-	}
-	value := make([]byte, recordBytes)
-	get := func(kv jetstream.KeyValue, key string) error { _, err := kv.Get(b.Context(), key); return err }
-	put := func(kv jetstream.KeyValue, key string) error { _, err := kv.Put(b.Context(), key, value); return err }
-	for _, load := range []struct {
-		name    string
-		callers int
-		call    func(jetstream.KeyValue, string) error
-	}{{"get-1", 1, get}, {"get-64", 64, get}, {"put-64", 64, put}, {"get-64-after-puts", 64, get}} {
-		var ratios, ours []float64
-		for round := range 1 + *roundCount {
-			var rates [2]float64
-			for _, i := range []int{round % 2, 1 - round%2} {
-				settle(*roundTime)
-				var callers errgroup.Group
-				counts, begin := make([]int, load.callers), time.Now()
-				for n := range counts {
-					callers.Go(func() (err error) {
-						for ; err == nil && time.Since(begin) < *roundTime; counts[n]++ {
-							err = load.call(buckets[i], fmt.Sprint("key.", rand.IntN(keys)))
-						}
-						return err
-					})
-				}
-				must(b, callers.Wait())
-				for _, n := range counts {
-					rates[i] += float64(n) / time.Since(begin).Seconds()
-				}
-			}
-			if round > 0 {
-				ratios, ours = append(ratios, rates[0]/rates[1]), append(ours, rates[0])
-			}
-		}
-		fmt.Printf("%s: %s × nats-server, %.0f/s\n", load.name, spread(ratios), median(ours))
-		b.ReportMetric(median(ratios), load.name+"/nats")
-	}
 }
 
 // BenchmarkManyKeys measures the resident memory of a million keys beside that of 100,000, and the first get after a kill.

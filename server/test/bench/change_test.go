@@ -213,35 +213,3 @@ func topicItems(b *testing.B, s *harness.Server) items {
 		remove: func(i int) { mustAsk(b, l, "TOPIC DELETE t%d", i) },
 	}
 }
-
-// BenchmarkWaitingConsumers reports the broker's processor time for a publish while -few consumers wait for other
-// subjects, and its ratio to that without consumers.
-func BenchmarkWaitingConsumers(b *testing.B) {
-	describe()
-	const publishes = 1000
-	for b.Loop() {
-		servers := startOn(b, "alone")
-		js, stream := createStream(b, servers[0], jetstream.LimitsPolicy)
-		cost := func() float64 {
-			before := processorTime(b, servers)
-			for range publishes {
-				_, err := js.Publish(b.Context(), "s.other", nil)
-				mustSucceed(b, err)
-			}
-			return processorTime(b, servers) - before
-		}
-		without := cost()
-		for i := range *fewItems {
-			name := fmt.Sprint("c", i)
-			c, err := stream.CreateConsumer(b.Context(), jetstream.ConsumerConfig{Durable: name, FilterSubject: "s." + name})
-			mustSucceed(b, err)
-			waiting, err := c.Consume(func(jetstream.Msg) {})
-			mustSucceed(b, err)
-			b.Cleanup(waiting.Stop)
-		}
-		with := cost()
-		b.ReportMetric(1000*with/publishes, "ms-publish")
-		b.ReportMetric(with/without, "ratio")
-	}
-	b.ReportMetric(0, "ns/op")
-}

@@ -10,11 +10,11 @@ import (
 
 var (
 	roundTime  = flag.Duration("round", 2*time.Second, "about how long each system runs in a round; also scales BenchmarkCloudDisk")
-	roundCount = flag.Int("rounds", 3, "rounds of each row of BenchmarkPeers, after one to warm up")
+	roundCount = flag.Int("rounds", 3, "rounds of each load of BenchmarkWide, and of each row of BenchmarkPeers after one to warm up")
 	rowList    = flag.String("rows", "", "rows of BenchmarkPeers or BenchmarkHeadline, such as 2,13,18a; empty: all")
 	withPeers  = flag.Bool("peers", true, "whether BenchmarkPeers runs Kafka and JetStream")
 	withBare   = flag.Bool("bare", true, "whether BenchmarkPeers runs the bare server")
-	pagePath   = flag.String("page", "", "page into which BenchmarkPeers and BenchmarkHeadline write the results of a full run")
+	pagePath   = flag.String("page", "", "page into which BenchmarkWide writes its results, or BenchmarkPeers and BenchmarkHeadline those of a full run")
 )
 
 // comparison is a run of BenchmarkPeers or BenchmarkHeadline.
@@ -144,7 +144,7 @@ func TestEveryLoadIsMeasurable(t *testing.T) {
 	ours := startTrunkline(t, copies)
 	nats := startJetStream(t, 1)
 	clients := newDrivers(t)
-	chosen := append(selectRows("2,3,4,5a,6c,9b,10c,11,12b"), // the others differ only in numbers
+	chosen := append(selectRows("2,3,4,5a,6c,9b,11,12b"), // the others differ only in numbers
 		defaultRow("full", copies, goal{}, defaultLoad{library: librdkafka, partitions: 2, keyed: true}),
 		defaultRow("steady", copies, goal{}, defaultLoad{library: librdkafka, partitions: 2, steady: true, backlog: true}))
 	for _, r := range chosen {

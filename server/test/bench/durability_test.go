@@ -13,7 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-const mainRows = "1,3,4,6d,10a,11,12a,12c,13a,13b,14a,14b,15b,16b,18a"
+const mainRows = "1,3,4,6d,11,12a,12c,13a,13b,14a,14b,15b,16b,18a"
 
 var equalList = flag.String("equal", mainRows, "rows that BenchmarkPeers also measures at equal durability; empty: all")
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -16,6 +17,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkad"
 )
 
@@ -43,6 +46,7 @@ func startKafkaOn(tb testing.TB, dirs []string) *kafkaServers {
 			"log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=100", "min.insync.replicas="+strconv.Itoa(n/2+1),
 			"transaction.state.log.replication.factor="+strconv.Itoa(n), "transaction.state.log.min.isr="+strconv.Itoa(n/2+1),
 			"share.coordinator.state.topic.replication.factor="+strconv.Itoa(n), "share.coordinator.state.topic.min.isr="+strconv.Itoa(n/2+1),
+			"group.initial.rebalance.delay.ms=0",
 			"group.share.min.heartbeat.interval.ms=1000", "group.share.heartbeat.interval.ms=1000") // share consumers get their partitions sooner
 	})
 	k.franz = franz(k.brokers[0].Address)
@@ -108,7 +112,10 @@ func (k *kafkaServers) compilerSeconds() (sum float64) {
 		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", b.PID())) // the pattern is valid
 		for _, dir := range threads {
 			if p, ok := readProgram(dir); ok && strings.Contains(p.name, "Compiler") {
-				sum += float64(p.ticks) / ticksPerSecond
+				var nanoseconds float64
+				text, _ := os.ReadFile(dir + "/schedstat") // the thread may have exited
+				_, _ = fmt.Sscan(string(text), &nanoseconds)
+				sum += nanoseconds / 1e9
 			}
 		}
 	}
@@ -157,6 +164,24 @@ func (k *kafkaServers) remove(tb testing.TB, topic string) {
 	for _, pattern := range k.partitionDirs(topic) {
 		awaitRemoval(tb, pattern)
 	}
+}
+
+// clear deletes all groups and all topics of clients from a single broker, so that the next load starts without them.
+func (k *kafkaServers) clear(tb testing.TB) {
+	c := kafkaconn.Dial(tb, k.kafkaAddress())
+	harness.Eventually(tb, "Kafka has no groups", func() bool { // a group stays until the sessions of its members expire
+		remove := &kmsg.DeleteGroupsRequest{Version: 2}
+		for _, g := range c.Ask(&kmsg.ListGroupsRequest{Version: 5}).(*kmsg.ListGroupsResponse).Groups {
+			remove.Groups = append(remove.Groups, g.Group)
+		}
+		return remove.Groups == nil || kafkaconn.Code(c.Ask(remove)) == 0
+	})
+	for _, t := range c.Ask(&kmsg.MetadataRequest{Version: 12}).(*kmsg.MetadataResponse).Topics {
+		if !t.IsInternal {
+			c.Ask(kafkaconn.DeleteTopics(*t.Topic)) // the deletion may be under way already
+		}
+	}
+	awaitRemoval(tb, k.brokers[0].Data+"/[^_]*-[0-9]*")
 }
 
 // franz is the address of a broker, and has the loads of franz-go for it.

@@ -42,19 +42,28 @@ func started(start func()) (all processes) {
 	return all
 }
 
-// usage returns the processor time so far, and the resident memory. Shared pages count once.
-func (p processes) usage(tb testing.TB) (seconds, mib float64) {
-	for all, running := slices.Clone(p), programs(); len(all) > 0; all = all[1:] {
+// withDescendants returns the ids of the processes, and of all that they have started.
+func (p processes) withDescendants() []int {
+	all := slices.Clone(p)
+	running := programs()
+	for i := 0; i < len(all); i++ {
 		for pid, child := range running {
-			if child.parent == all[0] {
+			if child.parent == all[i] {
 				all = append(all, pid)
 			}
 		}
-		used, err := cpuSeconds(all[0])
+	}
+	return all
+}
+
+// usage returns the processor time so far, and the resident memory. Shared pages count once.
+func (p processes) usage(tb testing.TB) (seconds, mib float64) {
+	for _, pid := range p.withDescendants() {
+		used, err := cpuSeconds(pid)
 		if err != nil {
 			tb.Fatal(err)
 		}
-		_, pss, _ := memory(all[0]) // a process that has ended has none
+		_, pss, _ := memory(pid) // a process that has ended has none
 		seconds, mib = seconds+used, mib+pss
 	}
 	return seconds, mib

@@ -10,24 +10,19 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// BenchmarkSource compares how fast a new stream copies a filled origin, on Trunkline and on nats-server.
+// BenchmarkSource compares how fast a new stream copies a filled origin, on three servers of Trunkline and of nats-server.
 func BenchmarkSource(b *testing.B) {
 	describe()
-	for _, n := range []int{1, 3} {
-		b.Run(fmt.Sprint("servers=", n), func(b *testing.B) {
-			sides := []streamServers{startTrunkline(b, n).streams(), startJetStream(b, n)}
-			var rates [2][]float64
-			for side, s := range sides {
-				origin, records := s.fill(b, 3*time.Second)
-				for round := range 3 {
-					rates[side] = append(rates[side], copyRate(b, s, origin, fmt.Sprint("COPY", round), records))
-				}
-			}
-			b.ReportMetric(median(rates[0]), "records/s")
-			b.ReportMetric(median(rates[1]), "nats-records/s")
-			b.ReportMetric(median(rates[0])/median(rates[1]), "ratio")
-		})
+	var rates [2][]float64
+	for side, s := range []streamServers{startTrunkline(b, copies).streams(), startJetStream(b, copies)} {
+		origin, records := s.fill(b, 3*time.Second)
+		for round := range 3 {
+			rates[side] = append(rates[side], copyRate(b, s, origin, fmt.Sprint("COPY", round), records))
+		}
 	}
+	b.ReportMetric(median(rates[0]), "records/s")
+	b.ReportMetric(median(rates[1]), "nats-records/s")
+	b.ReportMetric(median(rates[0])/median(rates[1]), "ratio")
 }
 
 // copyRate returns the records per second from the request that creates a stream until it has all records of its origin.

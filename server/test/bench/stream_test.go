@@ -150,24 +150,8 @@ func (s streamServers) fill(tb testing.TB, length time.Duration) (stream string,
 	return stream, records
 }
 
-// receive passes the messages of a consumer to each, until that returns false. The goals for one server are those of the
-// library's Consume, and the goals for a cluster those of its Messages, which takes more time.
+// receive passes the messages of a consumer to each, until that returns false.
 func (s streamServers) receive(ctx context.Context, c jetstream.Consumer, each func(jetstream.Msg) bool) error {
-	if len(s.addresses) == 1 {
-		running, stop := context.WithCancel(ctx)
-		defer stop()
-		consuming, err := c.Consume(func(m jetstream.Msg) {
-			if running.Err() == nil && !each(m) {
-				stop()
-			}
-		})
-		if err != nil {
-			return err
-		}
-		defer consuming.Stop()
-		<-running.Done()
-		return ctx.Err()
-	}
 	messages, err := c.Messages()
 	if err != nil {
 		return err
@@ -220,19 +204,6 @@ func pullWithAcks(tb testing.TB, s streamServers, length time.Duration) turn {
 			}
 		}
 		must(tb, admin.DeleteConsumer(ctx, stream, name))
-	}
-}
-
-func readInOrder(tb testing.TB, s streamServers, length time.Duration) turn {
-	stream, records := s.fill(tb, length)
-	return func(round int, timed func(func() reading)) {
-		ctx, _ := limited(tb, length)
-		c, err := s.connect(tb, round).OrderedConsumer(ctx, stream, jetstream.OrderedConsumerConfig{})
-		must(tb, err)
-		timed(func() (r reading) {
-			must(tb, s.receive(ctx, c, func(jetstream.Msg) bool { r.records++; return r.records < records }))
-			return r
-		})
 	}
 }
 

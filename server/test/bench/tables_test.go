@@ -22,8 +22,8 @@ var sections = []section{
 	{"Share groups", "21"},
 	{"Latency compared with Kafka", "11b,18"},
 	{"Small transactions", "20"},
-	{"Publishing with nats.go", "1,3,10a"},
-	{"Consuming with nats.go", "2,10b,10c"},
+	{"Publishing with nats.go", "1,3"},
+	{"Consuming with nats.go", "2"},
 	{"Latency compared with JetStream", "4,11a"},
 	{"The overhead of transactions", "19"},
 }

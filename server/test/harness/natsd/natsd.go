@@ -146,6 +146,16 @@ func (s *Server) Kill() {
 	_ = s.cmd.Wait()
 }
 
+// Stop shuts the server down cleanly, and waits for its end.
+func (s *Server) Stop() {
+	s.t.Helper()
+	s.Signal(syscall.SIGTERM)
+	_ = s.cmd.Wait() // the exit code of a shutdown has no meaning
+}
+
+// PID returns the server's process id.
+func (s *Server) PID() int { return s.cmd.Process.Pid }
+
 // Signal sends a signal to the server.
 func (s *Server) Signal(signal syscall.Signal) {
 	s.t.Helper()
