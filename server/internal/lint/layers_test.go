@@ -261,12 +261,13 @@ var layers = map[string][]string{
 // those after it, the contracts of plugins and the protocol.
 var serverFolders = []string{
 	"program", "mirror", "quorum", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "placement",
-	"replica", "classicgroup", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "runningsum", "transform", "seeded", "lint",
+	"replica", "classicgroup", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "runningsum", "transform", "seeded",
+	"carry", "lint",
 }
 
 // frontMay is what front ends may import of the server. They see the log only through service/handle. Package classicgroup has
 // the messages of Kafka's groups.
-var frontMay = []string{"front", "service", "live", "classicgroup", "txn", "transport", "budget", "runningsum"}
+var frontMay = []string{"front", "service", "live", "carry", "classicgroup", "txn", "transport", "budget", "runningsum"}
 
 // rowOf returns what a package may import.
 func rowOf(pkg string, layers map[string][]string) (row []string, ok bool) {

@@ -116,7 +116,7 @@ func (l *Link) serve(w *wire, begun func()) error {
 		w.close(errClosing)
 	}
 	begun()
-	err := w.reason(l.readAnswers(w))
+	err := w.reason(w.receive(l.handle))
 	if errors.Is(err, errLeaving) {
 		w.finish(err)
 		writer.Wait() // it sends what was queued
@@ -149,36 +149,32 @@ func (l *Link) setWire(w *wire, why error) {
 	}
 }
 
-func (l *Link) readAnswers(w *wire) error {
-	for {
-		m, err := w.read()
-		if err != nil {
-			return err
-		}
-		l.mu.Lock()
-		answer, isAnswer := l.pending[m.ID], m.Kind == KindAnswer || m.Kind == KindInterim
-		if m.Kind == KindAnswer {
-			delete(l.pending, m.ID)
-		}
-		if m.Kind == kindLeaving {
-			l.wire, l.why = nil, errLeaving
-		}
-		over := l.wire == nil && len(l.pending) == 0
-		l.mu.Unlock()
-		switch {
-		case m.Kind == kindLeaving:
-			m.Free()
-		case answer != nil && isAnswer:
-			answer(m, nil)
-		case isAnswer: // the caller does not wait any more
-			m.Free()
-		default:
-			l.opt.Event(l.broker, m)
-		}
-		if over {
-			return errLeaving
-		}
+// handle passes a message on. It returns errLeaving if that was the last one.
+func (l *Link) handle(m Message) error {
+	l.mu.Lock()
+	answer, isAnswer := l.pending[m.ID], m.Kind == KindAnswer || m.Kind == KindInterim
+	if m.Kind == KindAnswer {
+		delete(l.pending, m.ID)
 	}
+	if m.Kind == kindLeaving {
+		l.wire, l.why = nil, errLeaving
+	}
+	over := l.wire == nil && len(l.pending) == 0
+	l.mu.Unlock()
+	switch {
+	case m.Kind == kindLeaving:
+		m.Free()
+	case answer != nil && isAnswer:
+		answer(m, nil)
+	case isAnswer: // the caller does not wait any more
+		m.Free()
+	default:
+		l.opt.Event(l.broker, m)
+	}
+	if over {
+		return errLeaving
+	}
+	return nil
 }
 
 // Broker returns the id of the broker.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/carry"
 )
 
 // Kind is the kind of a message. The kinds from 1 on belong to the callers.
@@ -91,7 +92,10 @@ type wire struct {
 	in   io.Reader       // of nc, with the bytes that were read before the first message
 	head [headBytes]byte // of the message that is being read
 
+	carried carry.Work // for the reader, after the current message; may be nil
+
 	received atomic.Bool // bytes have arrived since the last call of Mesh.Senders
+	waited   atomic.Bool // the reader has read from the socket since the last send, which so is likely a response
 	counts   counts
 
 	mu     sync.Mutex
@@ -108,7 +112,7 @@ type wire struct {
 }
 
 const (
-	// burstGap is the time between two messages below which they begin a burst.
+	// burstGap is the time between two messages below which they begin a burst, unless the second is a response.
 	burstGap = 150 * time.Microsecond
 	// gatherBytesMax is the size from which copying a message costs more than a write of its own.
 	gatherBytesMax = 8 << 10
@@ -145,7 +149,8 @@ func (w *wire) send(kind Kind, id uint64, parts ...[]byte) bool {
 	}
 	w.counts.addSentLocked(kind, n)
 	now := time.Now()
-	gathers := n < gatherBytesMax && (w.bursts || now.Sub(w.sent) < burstGap)
+	isResponse := w.waited.Swap(false)
+	gathers := n < gatherBytesMax && (w.bursts || !isResponse && now.Sub(w.sent) < burstGap)
 	if w.sent = now; gathers || w.busy || w.raw == nil || len(w.buf) > 0 {
 		w.queued++
 		w.buf = appendFrom(append(w.buf, head[:]...), parts, 0)
@@ -329,7 +334,9 @@ func (w *wire) read() (Message, error) {
 // readFull fills b. It fails when no byte arrives for SilenceMax, so a large message may take longer.
 func (w *wire) readFull(b []byte) error {
 	for len(b) > 0 {
-		if in, ok := w.in.(*bufio.Reader); !ok || in.Buffered() == 0 {
+		in, isBuffered := w.in.(*bufio.Reader)
+		waits := !isBuffered || in.Buffered() == 0
+		if waits {
 			now := time.Now()
 			w.counts.lastReceived.Store(int64(now.Sub(w.counts.start))) // the earlier bytes were just used up
 			if err := w.nc.SetReadDeadline(now.Add(SilenceMax)); err != nil {
@@ -337,6 +344,9 @@ func (w *wire) readFull(b []byte) error {
 			}
 		}
 		n, err := w.in.Read(b)
+		if waits {
+			w.waited.Store(true)
+		}
 		if n > 0 && !w.received.Load() {
 			w.received.Store(true)
 		}

@@ -50,7 +50,7 @@ func (p *Peer) serve() error {
 	tasks.Go(func() { _ = p.wire.writeAll() })
 	tasks.Go(func() { p.wire.beat(beatEvery, stop) })
 	p.mesh.opt.Joined(p)
-	err := p.wire.reason(p.readRequests())
+	err := p.wire.reason(p.wire.receive(p.handle))
 	p.wire.finish(err)
 	close(p.gone)
 	close(stop)
@@ -59,12 +59,7 @@ func (p *Peer) serve() error {
 	return fmt.Errorf("broker %d: %w", p.Broker, err)
 }
 
-func (p *Peer) readRequests() error {
-	for {
-		m, err := p.wire.read()
-		if err != nil {
-			return err
-		}
-		p.mesh.opt.Serve(&Request{Message: m, From: p})
-	}
+func (p *Peer) handle(m Message) error {
+	p.mesh.opt.Serve(&Request{Message: m, From: p})
+	return nil
 }

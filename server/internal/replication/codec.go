@@ -170,6 +170,9 @@ func parseReply(b []byte) (r reply, data []byte, _ error) {
 	return r, data, nil
 }
 
+// hasRecords reports whether a reply is of the kind that has plain records.
+func hasRecords(b []byte) bool { return len(b) > 0 && replyKind(b[0]) == replyRecords }
+
 var errInsideBatch = errors.New("the log ends inside a batch of the leader")
 
 // firstRun checks batches that continue a log at an offset, and returns those with the epoch of the first. The follower

@@ -23,9 +23,7 @@ type driver struct {
 	log     commitlog.ReplicaLog
 	replica *commitlog.Replica
 
-	// Used only by run.
-	assignment *assignment // that the state machine has
-	following  following
+	runState
 
 	leading leading
 	appends appendWatch
@@ -36,6 +34,7 @@ type driver struct {
 	effects   []replica.Effect    // for run; the state machine waits for the result of each
 	parked    map[int32]*fetch    // requests of followers that have all records, by broker
 	newcomers map[int32]*newcomer // by broker
+	isCarried bool                // a carriedAnswer takes the effects
 	closed    bool
 	trouble   trouble
 	rounds    rounds
@@ -46,8 +45,17 @@ type driver struct {
 	tasks  sync.WaitGroup
 }
 
+// runState is the part of a driver that its turn guards, like part.local.
+type runState struct {
+	turn       iolock.Mutex // run holds it except while it waits, and keeps it after its return
+	assignment *assignment  // that the state machine has
+	following  following
+	carryErr   error // why run must end; see carriedAnswer
+}
+
 func newDriver(p *part, self replica.Incarnation, a *assignment) *driver {
-	d := &driver{part: p, self: self, log: p.local.log, assignment: a, parked: make(map[int32]*fetch), newcomers: make(map[int32]*newcomer)}
+	d := &driver{part: p, self: self, log: p.local.log, parked: make(map[int32]*fetch), newcomers: make(map[int32]*newcomer)}
+	d.assignment = a
 	d.trouble.resigned = make(map[record.Offset]time.Time)
 	d.removals.goals = make(map[int32]removal.Position)
 	d.removals.starts = make(map[int32]followerStart)
@@ -61,7 +69,9 @@ func (d *driver) Queue(e replica.Effect) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.effects = append(d.effects, e)
-	d.part.wake.Raise()
+	if !d.isCarried {
+		d.part.wake.Raise()
+	}
 }
 
 // spawn runs a task, unless the driver is closed.
@@ -84,31 +94,56 @@ func (d *driver) step(e replica.Event) {
 // run carries out effects and fetches records. It returns an error when the log cannot be used any more, and nil when
 // the part is stopped, the replica is removed or the broker has registered again.
 func (d *driver) run() error {
+	d.turn.Lock()
 	err := d.applySettings()
-	for err == nil && d.ctx.Err() == nil && d.part.m.self() == d.self && d.part.hasReplica() {
+	for err == nil && d.mayContinue() {
 		// Effects come before the next assignment, which assumes that the log is as the state machine has it.
-		if err = d.doEffects(); err == nil {
-			err = d.checkLog()
-		}
-		if err != nil {
+		if err = d.catchUp(); err != nil {
 			break
 		}
 		if d.applyAssignment(); d.part.local.lost {
 			return errors.New("the log lacks records that another replica has committed")
 		}
-		select {
-		case a := <-d.following.answer:
-			err = d.receive(a)
-			d.part.wake.Clear() // the next request has raised it, and this loop looks at everything now
-		case <-d.following.retry:
-			d.step(replica.Tick{})
-		case r := <-d.part.local.restarts:
-			r.result <- d.restart(r)
-		case <-d.part.wake:
-		case <-d.ctx.Done():
-		}
+		err = d.await()
 	}
 	return err
+}
+
+func (d *driver) mayContinue() bool {
+	return d.carryErr == nil && d.ctx.Err() == nil && d.part.m.self() == d.self && d.part.hasReplica()
+}
+
+// await waits for an event and handles it. It releases the turn while it waits.
+func (d *driver) await() error {
+	answers, retry := d.following.answer, d.following.retry
+	d.turn.Unlock()
+	select {
+	case a := <-answers:
+		d.turn.Lock()
+		defer d.part.wake.Clear()                               // the next request raises it, and run looks at everything next
+		if d.carryErr == nil && d.following.answer == answers { // otherwise the request was given up meanwhile
+			return d.receive(a)
+		}
+	case <-retry:
+		d.turn.Lock()
+		d.step(replica.Tick{})
+	case r := <-d.part.local.restarts:
+		d.turn.Lock()
+		r.result <- d.restart(r)
+	case <-d.part.wake:
+		d.turn.Lock()
+	case <-d.ctx.Done():
+		d.turn.Lock()
+	}
+	return d.carryErr
+}
+
+// catchUp carries out the queued effects, and checks the log.
+func (d *driver) catchUp() error {
+	if err := d.doEffects(); err != nil {
+		return err
+	}
+	return d.checkLog()
 }
 
 func (d *driver) doEffects() error {

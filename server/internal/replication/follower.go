@@ -83,28 +83,11 @@ func (d *driver) request(e replica.Fetch) error {
 	r.start = d.log.LogStart()
 	r.segment, _ = d.log.SegmentOf(e.Offset)
 	if f.inbox == nil || f.answer != nil { // an earlier request may still be answered
-		f.inbox = newInbox()
+		f.inbox = newInbox(d)
 	}
 	f.answer = f.inbox.answers
 	f.id = f.link.Start(peer.KindFetch, f.inbox.deliver, r.encode())
 	return nil
-}
-
-// inbox receives the answers to requests, of which one is pending at a time.
-type inbox struct {
-	answers chan answer
-	deliver peer.Answer
-}
-
-func newInbox() *inbox {
-	answers := make(chan answer, 1)
-	return &inbox{answers, func(m peer.Message, err error) {
-		if m.Kind == peer.KindInterim {
-			m.Reject(errCodec)
-			return
-		}
-		answers <- answer{m, err}
-	}}
 }
 
 // compareStart returns errRefetch if the log lacks the leader's first records. It precedes the first request, which can

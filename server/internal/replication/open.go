@@ -15,7 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
-// local is the log of this broker. Only part.run uses it, except that others read lostStart and isGone, and send restarts.
+// local is the log of this broker. Only part.run and the holder of driver.turn use it, except that others read lostStart and isGone, and send restarts.
 type local struct {
 	log   commitlog.ReplicaLog // nil: it is not open
 	end   record.Offset        // of the records that the last driver has reported as written

@@ -60,6 +60,17 @@ func (c *Conn) handshake(t *tls.Conn) error {
 // IsTLS reports whether the handshake has succeeded.
 func (c *Conn) IsTLS() bool { return c.secured.Load() != nil }
 
+// IsFramed reports whether TLS or a WebSocket runs on a connection. A read then returns one frame, even if more have arrived.
+func IsFramed(nc net.Conn) bool {
+	switch c := nc.(type) {
+	case *Conn:
+		return c.isFramed.Load()
+	case *WebSocket:
+		return true
+	}
+	return false
+}
+
 // ConnectionState returns the zero value without TLS.
 func (c *Conn) ConnectionState() tls.ConnectionState {
 	if t := c.secured.Load(); t != nil {

@@ -39,6 +39,10 @@ func (c *client) writeNow(h *head, r *peer.Request) bool {
 		return false
 	}
 	w := &writing{client: c, head: *h, request: r, part: p, early: early, epoch: g.Epoch}
+	w.isCarried = r.IsLone() && p.TakesCarrier()
+	if w.isCarried {
+		r.Carry(p)
+	}
 	return p.TryProduce(batchesOf(&g, w), w)
 }
 
@@ -104,6 +108,8 @@ type writing struct {
 	early   bool
 	epoch   record.Epoch // that the sender knows; 0 if it knows of a single replica
 
+	isCarried bool // the connection's reader writes the group
+
 	// Only for a group with conditions or chains.
 	mu       sync.Mutex
 	outcomes []commitlog.Outcome
@@ -114,6 +120,9 @@ var _ commitlog.EarlyObserver = (*writing)(nil)
 
 // LeaderEpoch implements commitlog.Fenced.
 func (w *writing) LeaderEpoch() record.Epoch { return w.epoch }
+
+// IsCarried implements commitlog.Carried.
+func (w *writing) IsCarried() bool { return w.isCarried }
 
 // Free implements commitlog.Owner.
 func (w *writing) Free() { w.request.Free() }

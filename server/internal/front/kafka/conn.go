@@ -38,15 +38,16 @@ type conn struct {
 	abort    context.CancelFunc
 	stopRead context.CancelFunc
 
-	in      input // of the reader
-	out     output
-	answers chan *call // in order; the reader waits while it is full
-	login   login
-	memory  memory
-	seen    seen
-	fetches fetchSession               // of the writer
-	shares  map[shareKey]*shareSession // of the writer
-	runs    map[runKey]*run            // of the reader
+	in         input // of the reader
+	out        output
+	answers    chan *call   // in order; the reader waits while it is full
+	unanswered atomic.Int32 // requests that the writer has not finished
+	login      login
+	memory     memory
+	seen       seen
+	fetches    fetchSession               // of the writer
+	shares     map[shareKey]*shareSession // of the writer
+	runs       map[runKey]*run            // of the reader
 }
 
 // seen describes a connection for monitoring.
@@ -103,7 +104,7 @@ func (c *conn) run() {
 	var writer sync.WaitGroup
 	writer.Go(func() { c.guard(c.write) })
 	c.guard(func() {
-		if err := c.read(); c.in.ctx.Err() == nil && !isHangUp(err) {
+		if err := c.readAll(); c.in.ctx.Err() == nil && !isHangUp(err) {
 			c.warn(err)
 		}
 	})

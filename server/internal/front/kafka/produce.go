@@ -41,6 +41,8 @@ type outcome struct {
 	next    sequence.Number // after the batch
 	isFirst bool            // no earlier batch of run is open
 
+	isCarried bool // the reader writes the batch itself
+
 	known  atomic.Bool // the next two are set
 	result handle.Outcome
 	code   int16
@@ -48,6 +50,9 @@ type outcome struct {
 
 // LeaderEpoch implements handle.Fenced.
 func (o *outcome) LeaderEpoch() record.Epoch { return o.target.Since }
+
+// IsCarried implements handle.Carried.
+func (o *outcome) IsCarried() bool { return o.isCarried }
 
 // Lend implements handle.Lender.
 func (o *outcome) Lend(bytes int) handle.Owner {
@@ -102,6 +107,7 @@ func (c *conn) produce(r *kmsg.ProduceRequest, in *frame) *produced {
 				waiting = append(waiting, o)
 			default:
 				admitted.LeaderOnly = r.Acks != -1
+				o.isCarried = batches == 1 && c.isIdle() && o.target.Partition().TakesCarrier()
 				o.queue(ctx, admitted, in)
 			}
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/carry"
 	"github.com/trunkline-mq/trunkline/server/internal/front/kafka/wire"
 	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 )
@@ -37,6 +38,9 @@ type input struct {
 	deadline time.Time // of the socket
 	reserved *budget.Reservation
 	running  *call // the newest request, unless it is a Produce
+	carried  *call // a Produce whose batch the reader writes itself; may be nil
+
+	isDrained bool // the last read has taken all input that had arrived
 }
 
 // call is a request until it is answered.
@@ -49,33 +53,68 @@ type call struct {
 	raw      bool          // frame is a message of SASL without a header
 }
 
-// read reads requests until the connection ends, and returns why.
-func (c *conn) read() error {
+// readAll reads requests until the connection ends, and returns why.
+func (c *conn) readAll() (err error) {
 	if err := c.secure(); err != nil {
 		return err
 	}
-	for c.in.from = bufio.NewReaderSize(source{c}, readBytes); ; {
-		size, err := c.awaitRequest()
-		if err != nil {
-			return err
+	c.in.from = bufio.NewReaderSize(source{c}, readBytes)
+	read := func() (work carry.Work) {
+		c.guard(func() { work, err = c.read() })
+		return work
+	}
+	carry.Run(read(), read)
+	return err
+}
+
+// read reads requests until it has a batch to write, or the connection ends.
+func (c *conn) read() (work carry.Work, err error) {
+	if c.in.carried != nil {
+		err = c.finishCarried()
+	}
+	for err == nil {
+		var k *call
+		if k, err = c.readNext(); err != nil {
+			break
 		}
-		k, err := c.readCall(size)
-		if err != nil {
-			return err
+		if work = carriedBy(k); work != nil {
+			c.in.carried = k
+			break
 		}
-		if c.login.isIn() && !precedesLogin(k.Key) && c.login.hasExpired() { // while the request arrived
-			return errExpired
-		}
-		if r, ok := k.Body.(*kmsg.ProduceRequest); ok {
-			k.produced = c.produce(r, k.frame)
-		} else {
-			k.done, c.in.running = make(chan struct{}), k
-		}
-		select {
-		case c.answers <- k:
-		case <-c.ctx.Done():
-			return c.ctx.Err()
-		}
+		err = c.passOn(k)
+	}
+	return work, err
+}
+
+// readNext reads a request. It queues the batches of a Produce.
+func (c *conn) readNext() (*call, error) {
+	size, err := c.awaitRequest()
+	if err != nil {
+		return nil, err
+	}
+	k, err := c.readCall(size)
+	if err != nil {
+		return nil, err
+	}
+	if c.login.isIn() && !precedesLogin(k.Key) && c.login.hasExpired() { // while the request arrived
+		return nil, errExpired
+	}
+	if r, ok := k.Body.(*kmsg.ProduceRequest); ok {
+		k.produced = c.produce(r, k.frame)
+	} else {
+		k.done, c.in.running = make(chan struct{}), k
+	}
+	return k, nil
+}
+
+// passOn gives a request to the writer.
+func (c *conn) passOn(k *call) error {
+	c.unanswered.Add(1)
+	select {
+	case c.answers <- k:
+		return nil
+	case <-c.ctx.Done():
+		return c.ctx.Err()
 	}
 }
 
@@ -186,7 +225,10 @@ func (c *conn) readFrame(size int) (*frame, error) {
 	c.in.reserved.Release()
 	f := newFrame(size)
 	f.bytes = f.bytes[:size]
-	_, err := io.ReadFull(c.in.from, f.bytes)
+	_, err := io.ReadFull(c.in.from, f.bytes[:size-1])
+	if err == nil { // the last byte passes through the buffer, which then shows whether another request follows
+		f.bytes[size-1], err = c.in.from.ReadByte()
+	}
 	return f, err
 }
 
@@ -206,7 +248,9 @@ func (c source) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	session := c.login.session.Load()
-	n, err := c.nc.Read(p[:session.Slice(gate.In, len(p))])
+	p = p[:session.Slice(gate.In, len(p))]
+	n, err := c.nc.Read(p)
+	c.in.isDrained = n < len(p)
 	c.seen.add(&c.seen.bytesIn, int64(n))
 	session.Pace(gate.In, n, c.slowDown)
 	if errors.Is(err, os.ErrDeadlineExceeded) {

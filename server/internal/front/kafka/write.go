@@ -19,7 +19,7 @@ const (
 	bufferKeep = 64 << 10
 )
 
-// output is the state of a connection's writer.
+// output is the state of a connection's writer. The reader may use it while conn.unanswered is 0.
 type output struct {
 	to  socket.Sender
 	buf []byte // answers that share one write
@@ -28,19 +28,25 @@ type output struct {
 // write answers all requests. It also takes those of a failed connection, because they hold resources.
 func (c *conn) write() {
 	for k := range c.answers {
-		if c.ctx.Err() == nil {
-			c.answer(k)
-		}
-		if k.done != nil {
-			close(k.done)
-		}
-		k.frame.leave(c.srv.opt.Budget)
-		if len(c.answers) == 0 || len(c.out.buf) >= bufferKeep {
-			c.flush()
-		}
-		c.memory.add(-k.bytes)
+		c.finish(k)
+		c.unanswered.Add(-1)
 	}
 	c.flush()
+}
+
+// finish answers a request and frees its memory.
+func (c *conn) finish(k *call) {
+	if c.ctx.Err() == nil {
+		c.answer(k)
+	}
+	if k.done != nil {
+		close(k.done)
+	}
+	k.frame.leave(c.srv.opt.Budget)
+	if len(c.answers) == 0 || len(c.out.buf) >= bufferKeep {
+		c.flush()
+	}
+	c.memory.add(-k.bytes)
 }
 
 func (c *conn) answer(k *call) {

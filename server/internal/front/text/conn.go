@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/natslib"
+	"github.com/trunkline-mq/trunkline/server/internal/carry"
 	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/relay"
@@ -150,6 +151,7 @@ func (c *conn) serve(refusal *errcode.Error) {
 		}
 	})
 	var reason error
+	var work carry.Work
 	c.aside(func() { reason = c.open() })
 	switch {
 	case reason != nil || c.peer != nil:
@@ -157,8 +159,11 @@ func (c *conn) serve(refusal *errcode.Error) {
 		reason = c.awaitConnect(refusal)
 	default:
 		if reason = c.admit(); c.login.session.Load() != nil {
-			reason = c.read()
+			work, reason = c.read()
 		}
+	}
+	if work != nil {
+		reason = c.readAndCarry(work)
 	}
 	if ended := c.login.ended.Load(); ended != nil {
 		reason = ended

@@ -30,7 +30,7 @@ type livePublishers struct {
 	replies       livePublisher // errors for refused publishes, and answers to gets; used by the reader
 	stream        string        // of the newest request for JetStream's API
 	gets          chan struct{} // has a token for each get that runs beside the reader; nil before the first
-	acks          ackPublisher  // acknowledgements; used by the writer
+	acks          ackPublisher  // acknowledgements; used by the outbox
 }
 
 // flush applies the acknowledgements and sends the messages that were gathered since the last call.

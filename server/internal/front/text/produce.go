@@ -58,7 +58,7 @@ func (c *conn) handleProducerID(cmd *line.Command) {
 func (c *conn) awaitProduce(r *request.Produce, to *handle.Partition, link handle.Link) handle.Completion {
 	due := c.due(cmp.Or(r.Timeout, c.srv.opt.Publish))
 	if !r.Unacked {
-		return c.box.Reserve(outbox.Request{Partition: to, Once: true, Verb: line.Produce, Due: due, Own: !c.opt.Echo, Link: link})
+		return c.reserve(outbox.Request{Partition: to, Once: true, Verb: line.Produce, Due: due, Own: !c.opt.Echo, Link: link})
 	}
 	name := to.Name
 	c.box.Answer(func(dst []byte) []byte {

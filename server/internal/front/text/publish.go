@@ -27,6 +27,9 @@ type publisher struct {
 	runReport outbox.Report
 	runVerb   line.Verb
 
+	carried   *handle.Partition // has a record that the reader will write itself; may be nil
+	isDrained bool              // the last read has taken all input that had arrived
+
 	isDropping bool // the connection has ended during the wait for a new cluster
 	runRecords int
 	waitedMS   int64 // when a publish last ended its wait for a new cluster, or for a partitioner in vain; later timeouts count from then
@@ -217,7 +220,7 @@ func (c *conn) queueRecord(cmd *line.Command, to service.Target) {
 		}
 		return
 	}
-	p.run, p.runPart, p.runReport, p.runVerb, p.runRecords = c.box.Reserve(at), to.Partition, at.Report, at.Verb, 1
+	p.run, p.runPart, p.runReport, p.runVerb, p.runRecords = c.reserve(at), to.Partition, at.Report, at.Verb, 1
 	if !to.Publish(c.stop, &p.message, p.run) || alone {
 		p.run = nil
 	}

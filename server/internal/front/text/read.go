@@ -8,12 +8,15 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/carry"
 	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
 )
 
 // read reads and handles commands until the connection ends. It returns nil if the client or a shutdown has ended it.
-// After the first publish that needs a call to a partitioner plugin, another goroutine reads ahead.
-func (c *conn) read() error {
+// After the first publish that needs a call to a partitioner plugin, another goroutine reads ahead. If read returns work,
+// the connection continues with readAndCarry.
+func (c *conn) read() (carry.Work, error) {
+	defer c.dropCarried()
 	var cmd line.Command
 	n, err := c.parser.Buffered(), error(nil) // commands may have arrived before the greeting was sent
 	c.seen.bytes.Add(int64(n))
@@ -23,20 +26,27 @@ func (c *conn) read() error {
 		if n > 0 {
 			c.keepalive.active.Store(true)
 			if fatal := c.handleAll(&cmd); fatal != nil || c.quit {
-				return fatal
+				return nil, fatal
 			}
 		}
 		if err != nil {
-			return nil // the connection was closed or reset, so no error can be sent
+			return nil, nil // the connection was closed or reset, so no error can be sent
 		}
 		if c.client.CallsPartitioner() {
-			return c.readAhead(&cmd)
+			c.dropCarried()
+			c.pub.isDrained = false // readAhead carries nothing
+			return nil, c.readAhead(&cmd)
 		}
 		if rest := c.parser.Buffered(); rest >= budget.Step || input > 0 {
 			input = rest
 			c.box.SetInput(input)
 		}
-		n, err = c.nc.Read(c.allowed(c.parser.Buffer()))
+		if work := c.takeCarried(); work != nil {
+			return work, nil
+		}
+		room := c.allowed(c.parser.Buffer())
+		n, err = c.nc.Read(room)
+		c.pub.isDrained = n < len(room)
 		c.received(n)
 		c.parser.Advance(n)
 	}
@@ -85,6 +95,7 @@ func (c *conn) handleAll(cmd *line.Command) error {
 		c.seen.changed.Fire()
 	}()
 	for {
+		c.dropCarried()
 		c.flush()
 		c.live.pace(c.stop)
 		if !c.box.WaitRoom(c.stop) || c.isLoggedOut() {
@@ -107,11 +118,12 @@ func (c *conn) handleAll(cmd *line.Command) error {
 			if c.quit {
 				return nil
 			}
-			if !publishes(cmd.Verb) { // the answer may be long
+			if publishes(cmd.Verb) {
+				published++
+				content += len(cmd.Header) + len(cmd.Payload)
+			} else if c.pub.carried == nil { // the answer may be long
 				break
 			}
-			published++
-			content += len(cmd.Header) + len(cmd.Payload)
 			if c.isLoggedOut() {
 				break
 			}

@@ -9,7 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
-// ackPublisher publishes acknowledgements from the writer's goroutine.
+// ackPublisher publishes acknowledgements for the outbox, which calls it from one goroutine at a time.
 type ackPublisher struct {
 	livePublisher
 	text []byte
@@ -23,6 +23,9 @@ func (c *conn) publishAcks(acks []outbox.Ack) {
 		if len(k.text) > 0 {
 			k.publish(c.srv.opt.Service, a.Reply)
 		}
+	}
+	if live.SendLone(k.unflushed) {
+		k.endBatch()
 	}
 	k.flush()
 }

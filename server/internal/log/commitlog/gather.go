@@ -38,6 +38,7 @@ type Outcome struct {
 	Durability string
 	AppendTime int64 // that the leader on this broker has given whole batches, in milliseconds; 0: none
 	Duplicate  bool  // the record was not written, because the one at Base has the same id or sequence number
+	IsShared   bool  // other runs get their outcomes next, so the Completion should leave its work to another goroutine
 	Err        *errcode.Error
 }
 

@@ -30,6 +30,7 @@ type Partition struct {
 
 	writer  sync.WaitGroup
 	written struct{ records, bytes atomic.Int64 }
+	isSlow  atomic.Bool // the last append has taken longer than quickAppend
 
 	// The features.
 	derived  *derivedState

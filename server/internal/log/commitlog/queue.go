@@ -39,6 +39,7 @@ type writeQueue struct {
 	closed    *errcode.Error // why publishes are refused, or nil
 	room      chan struct{}  // closed when the writer takes a write group; nil: no publisher waits
 	work      *sync.Cond     // signalled when there is work for the writer, or when the partition is closed
+	turn      turn
 }
 
 // extend adds a copy of r to the newest run, if that belongs to completion and has room.
@@ -207,7 +208,7 @@ func (q *writeQueue) offer(stop <-chan struct{}, completion Completion, bytes in
 
 func (q *writeQueue) addWaiterLocked(g *writeGroup, c waiter) {
 	g.waiters = append(g.waiters, c)
-	if len(g.waiters) == 1 {
+	if q.turn == turnFree && !isCarried(c.completion) {
 		q.work.Signal()
 	}
 }
@@ -261,28 +262,37 @@ func (q *writeQueue) request(j job) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.requested[j] = true
-	q.work.Signal()
+	q.wakeWriterLocked()
 }
 
-// next waits for the writer's next job. Requested jobs come first, because under steady load there is always a write group.
+// next waits for the writer's next job.
 func (q *writeQueue) next() job {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for {
-		for j := range jobWrite {
-			if q.requested[j] && (q.closed == nil || j == jobSendAgain) {
-				q.requested[j] = false
-				return j
-			}
-		}
-		switch {
-		case len(q.full) > 0 || q.pending != nil:
-			return jobWrite
-		case q.closed != nil:
-			return jobFinish
-		}
+	q.turn = turnFree
+	j, isDue := q.jobLocked()
+	for !isDue || q.turn == turnOfCarrier {
 		q.work.Wait()
+		j, isDue = q.jobLocked()
 	}
+	q.turn = turnOfWriter
+	if j < jobWrite {
+		q.requested[j] = false
+	}
+	return j
+}
+
+// jobLocked returns the next job. Requested jobs come first, because under steady load there is always a write group.
+func (q *writeQueue) jobLocked() (_ job, isDue bool) {
+	for j := range jobWrite {
+		if q.requested[j] && (q.closed == nil || j == jobSendAgain) {
+			return j, true
+		}
+	}
+	if len(q.full) > 0 || q.pending != nil {
+		return jobWrite, true
+	}
+	return jobFinish, q.closed != nil
 }
 
 // dequeue removes the oldest write group. It returns nil if all were refused meanwhile.

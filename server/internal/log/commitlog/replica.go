@@ -310,7 +310,9 @@ func (r *Replica) append(ctx context.Context, g logio.WriteGroup, from dedup.Ori
 		}
 	}
 	r.part.txns.beforeAppend(&g)
+	begin := r.now()
 	err := r.log.Append(ctx, g)
+	r.part.isSlow.Store(r.now().Sub(begin) > quickAppend)
 	r.part.derived.afterAppend(r.log, &g, from, err)
 	return err
 }

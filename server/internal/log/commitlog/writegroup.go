@@ -80,6 +80,7 @@ func (g *writeGroup) reportOffsets(base record.Offset) {
 
 // complete reports the outcome to every completion. o.Base is the offset of the first record in the write group.
 func (g *writeGroup) complete(o Outcome) {
+	o.IsShared = len(g.waiters) > 1
 	for i := range g.waiters {
 		c := &g.waiters[i]
 		if o.Err != nil {
@@ -99,6 +100,7 @@ func (g *writeGroup) completeEach() {
 		if g.each[i].Err != nil {
 			c.link.Break()
 		}
+		g.each[i].IsShared = len(g.waiters) > 1
 		c.completion.Resolved(g.each[i])
 		c.completion = nil
 	}

@@ -18,7 +18,7 @@
 //	server.Server
 //	 ├── text.Server.Serve: accept loop
 //	 │    ├── expireAll, pingIdle, endLostPulls: deadlines, PINGs, pulls at other brokers
-//	 │    └── conn.run, one per connection: reader
+//	 │    └── conn.run, one per connection: reader, or waits for the reader of carry.Run
 //	 │         ├── outbox.Outbox.Write: writer
 //	 │         ├── prefetcher.run: reads ahead, only while a partitioner plugin must be called
 //	 │         └── service.Subscription.run: one per feed that has something to deliver

@@ -20,6 +20,8 @@ type (
 	EarlyObserver = commitlog.EarlyObserver
 	// Fenced is a Completion whose write is never forwarded to another broker.
 	Fenced = commitlog.Fenced
+	// Carried is a Completion whose publisher may write its records itself.
+	Carried = commitlog.Carried
 	// Lender is a Completion that lets a stalled partition use its connection's memory.
 	Lender = commitlog.Lender
 	// Owner frees the memory of a request.
@@ -42,3 +44,12 @@ var (
 
 // Broken returns the error for a write that follows a failed one in its Chain.
 func Broken(partition string) *errcode.Error { return commitlog.Broken(partition) }
+
+// TakesCarrier reports whether a publisher gains from writing its records itself.
+func (p *Partition) TakesCarrier() bool { return p.log().TakesCarrier() }
+
+// Carry writes the queued records of a Carried completion, unless another goroutine does.
+func (p *Partition) Carry() { p.log().Carry() }
+
+// WakeWriter leaves these records to the partition's writer.
+func (p *Partition) WakeWriter() { p.log().WakeWriter() }

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"slices"
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/internal/admin/request"
@@ -29,7 +30,10 @@ type Answer struct {
 	records atomic.Int64
 }
 
-var _ handle.EarlyObserver = (*Answer)(nil)
+var (
+	_ handle.EarlyObserver = (*Answer)(nil)
+	_ handle.Carried       = (*Answer)(nil)
+)
 
 // Request describes a request whose answer is not known yet.
 type Request struct {
@@ -38,6 +42,7 @@ type Request struct {
 	Verb      line.Verb
 	Once      bool             // one answer for the whole run, as for PRODUCE
 	Own       bool             // Options.Own gets the offsets
+	IsCarried bool             // see handle.Carried
 	Reply     []byte           // reply subject for a JetStream acknowledgement; empty: none
 	Batch     *jetstream.Batch // that this publish commits; may be nil
 	Link      handle.Link      // place in a chain of PRODUCEs
@@ -139,7 +144,11 @@ func (a *Answer) OffsetsAssigned(base record.Offset, n int32) {
 // WantsOffsets implements handle.EarlyObserver.
 func (a *Answer) WantsOffsets() bool { return a.req.Own }
 
-// Resolved sets the outcome of a run of publishes.
+// IsCarried implements handle.Carried.
+func (a *Answer) IsCarried() bool { return a.req.IsCarried }
+
+// Resolved sets the outcome of a run of publishes. It answers a connection's only request itself, because waking the writer
+// takes longer than that.
 func (a *Answer) Resolved(o handle.Outcome) {
 	b := a.box
 	b.mu.Lock()
@@ -151,7 +160,12 @@ func (a *Answer) Resolved(o handle.Outcome) {
 	if o.Err == nil && !a.req.Link.Holds() {
 		a.closeLocked() // an earlier request of the chain has timed out, although both were written
 	}
-	b.settleLocked(a)
+	isDue := b.settleLocked(a)
+	if o.Err == nil && !o.IsShared && b.queue == 1 && b.isIdleLocked() {
+		b.answerNowLocked()
+	} else if isDue {
+		b.ready.Signal()
+	}
 }
 
 // TimeOut answers a publish that has no outcome yet. Its records may still be written.
@@ -168,7 +182,9 @@ func (a *Answer) timeOutLocked() {
 	if a.req.Link.IsRefused() {
 		a.outcome.Err = handle.Broken(a.req.Partition.Address())
 	}
-	a.box.settleLocked(a)
+	if a.box.settleLocked(a) {
+		a.box.ready.Signal()
+	}
 }
 
 // closeLocked makes TIMEOUT the outcome of a run.
@@ -233,14 +249,18 @@ type Ack struct {
 	Batch     *jetstream.Batch // may be nil
 }
 
+// acknowledgements are on their way to their reply subjects.
+type acknowledgements struct {
+	due          []Ack
+	spare        []Ack // empty
+	isPublishing bool  // Options.Acknowledge is running
+}
+
 // queueAckLocked queues the acknowledgement of a settled publish for the writer and reuses earlier buffers.
 func (b *Outbox) queueAckLocked(a *Answer) {
-	if len(b.acks) < cap(b.acks) {
-		b.acks = b.acks[:len(b.acks)+1]
-	} else {
-		b.acks = append(b.acks, Ack{})
-	}
-	k := &b.acks[len(b.acks)-1]
+	n := len(b.acks.due)
+	b.acks.due = slices.Grow(b.acks.due, 1)[:n+1]
+	k := &b.acks.due[n]
 	k.Reply, a.req.Reply = a.req.Reply, k.Reply[:0]
 	k.Topic, k.Partition, k.Outcome = a.req.Partition.Name.Topic, a.req.Partition.Name.ID, a.outcome
 	k.Batch = a.req.Batch
@@ -250,11 +270,19 @@ func (b *Outbox) queueAckLocked(a *Answer) {
 // bytes is the memory of a queued acknowledgement.
 func (a *Ack) bytes() int { return answerBytes + len(a.Reply) }
 
-// acknowledge publishes acks and returns the slice for reuse, unless it has grown large.
-func (b *Outbox) acknowledge(acks []Ack) []Ack {
+// acksDueLocked reports whether acknowledgements wait, and no goroutine publishes earlier ones.
+func (b *Outbox) acksDueLocked() bool {
+	return len(b.acks.due) > 0 && !b.sealed && !b.acks.isPublishing
+}
+
+// acknowledgeLocked publishes the acknowledgements that are due. It releases the lock meanwhile.
+func (b *Outbox) acknowledgeLocked() {
+	acks := b.acks.due
+	b.acks = acknowledgements{due: b.acks.spare, isPublishing: true}
+	b.mu.Unlock()
 	b.opt.Acknowledge(acks)
 	b.mu.Lock()
-	defer b.mu.Unlock()
+	b.acks.isPublishing = false
 	for i := range acks {
 		b.held -= acks[i].bytes()
 		acks[i].Outcome.Err = nil
@@ -264,10 +292,9 @@ func (b *Outbox) acknowledge(acks []Ack) []Ack {
 	}
 	b.countLocked()
 	b.freeLocked()
-	if cap(acks) > spareMax {
-		return nil
+	if cap(acks) <= spareMax {
+		b.acks.spare = acks[:0]
 	}
-	return acks
 }
 
 // Unanswered is a publish that gets no answer, as PRODUCE with acks=0. Requests that read wait for its outcome.

@@ -61,10 +61,9 @@ func TestWaitRoomLimitsTheBytesOfAllRequests(t *testing.T) {
 			}
 			b.mu.Lock()
 			b.collectLocked()
-			acks := b.acks
-			b.acks, b.buf = nil, nil
+			b.buf = nil
+			b.acknowledgeLocked()
 			b.mu.Unlock()
-			b.acknowledge(acks)
 			if b.held != 0 || !room(b) {
 				t.Errorf("%d bytes are counted for an empty queue", b.held)
 			}

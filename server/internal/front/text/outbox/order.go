@@ -59,16 +59,14 @@ func (o *order) orderAck(a *Answer) {
 	o.newest[a.req.Partition] = a
 }
 
-// settleLocked notes that a publish has its outcome, and wakes the writer if it has work.
-func (b *Outbox) settleLocked(a *Answer) {
+// settleLocked notes that a publish has its outcome, and reports whether the writer has work now.
+func (b *Outbox) settleLocked(a *Answer) bool {
 	a.settled = true
 	ackDue := len(a.req.Reply) > 0 && !a.ackWaits
 	if ackDue {
 		b.early = append(b.early, a)
 	}
-	if ackDue || b.head == a {
-		b.ready.Signal()
-	}
+	return ackDue || b.head == a
 }
 
 // sweepLocked removes the settled publishes that have neither a reply subject nor an answer. Removing each one at once

@@ -34,10 +34,11 @@ func expectDue(t *testing.T, b *Outbox, text string, replies ...string) {
 	}
 	b.mu.Lock()
 	b.collectLocked()
-	acks, buf := b.acks, string(b.buf)
-	b.acks, b.buf = nil, nil
+	buf := string(b.buf)
+	b.buf = nil
+	b.acknowledgeLocked()
 	b.mu.Unlock()
-	if b.acknowledge(acks); buf != text || !slices.Equal(got, replies) {
+	if buf != text || !slices.Equal(got, replies) {
 		t.Fatalf("%q and acknowledgements on %v are due, want %q and %v", buf, got, text, replies)
 	}
 }
@@ -114,10 +115,11 @@ func TestAcksOfManyPartitionsDoNotAllocatePerRecord(t *testing.T) {
 		}
 		b.mu.Lock()
 		b.collectLocked()
+		b.acknowledgeLocked()
 		b.mu.Unlock()
-		b.acks = b.acknowledge(b.acks)[:0]
 	}
 	round()
+	round()                                          // for the second slice of acknowledgements
 	if n := testing.AllocsPerRun(20, round); n > 2 { // the channels that signal room
 		t.Errorf("%v allocations for %d acknowledgements", n, len(answers))
 	}

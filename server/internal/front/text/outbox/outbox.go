@@ -1,6 +1,6 @@
 // Package outbox holds the output of one connection: answers in the order of the requests, and frames that may be sent
 // between them. Acknowledgements on reply subjects have an order only within a partition. The outbox limits the pending
-// bytes, and one goroutine writes them to the socket.
+// bytes, and one goroutine writes them to the socket. While that is idle, others send small outputs themselves.
 //
 // The encode functions that its methods take append to the buffer that is sent next. They run with the outbox locked, one
 // at a time, so they must not block or call the outbox.
@@ -31,7 +31,7 @@ type Options struct {
 	WriteDeadline time.Duration  // longest time for which the peer may accept no bytes
 	Budget        *budget.Budget // counts the pending bytes of all connections; nil: none
 
-	// Acknowledge publishes acknowledgements to their reply subjects. The writer's goroutine calls it.
+	// Acknowledge publishes acknowledgements to their reply subjects. It must not block. One goroutine calls it at a time.
 	Acknowledge func(acks []Ack)
 	// Own gets the offsets of the records of every Request with Own set, before readers can see them.
 	Own func(p *handle.Partition, base record.Offset, n int32)
@@ -54,7 +54,7 @@ type Outbox struct {
 	order
 	held  int // bytes of the answers in queue and acks
 	spare spares
-	acks  []Ack // due on reply subjects: the writer publishes them
+	acks  acknowledgements
 
 	finished bool     // no more answers follow: the writer ends after the last byte
 	dead     bool     // the socket is of no use any more
@@ -270,7 +270,7 @@ func (b *Outbox) WaitRoom(stop <-chan struct{}) bool {
 
 // hasRoomLocked reports whether buf is within limit, and the requests with lent more bytes are within theirs.
 func (b *Outbox) hasRoomLocked(limit, lent int) bool {
-	waiting := b.queue + len(b.acks)
+	waiting := b.queue + len(b.acks.due)
 	return len(b.buf) <= limit && waiting < max(answersMax, b.opt.Limit/answersPart) &&
 		(b.held+lent <= b.opt.Limit || waiting <= 1)
 }
@@ -310,8 +310,17 @@ func (b *Outbox) belowFeedLimitLocked() bool { return len(b.buf)+b.pending.sendi
 // GET, TOPIC and a SUB for a topic call this first, so that a client that publishes and then reads on one connection
 // sees its own records. PING does not wait: its PONG keeps its place in the order of answers.
 func (b *Outbox) WaitAnswered(stop <-chan struct{}) bool {
-	return b.wait(stop, nil, func() bool { return b.head == nil && b.unanswered.open == 0 })
+	return b.wait(stop, nil, b.isAnsweredLocked)
 }
+
+// IsAnswered reports whether WaitAnswered has nothing to wait for.
+func (b *Outbox) IsAnswered() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.isAnsweredLocked()
+}
+
+func (b *Outbox) isAnsweredLocked() bool { return b.head == nil && b.unanswered.open == 0 }
 
 // WaitTopics is WaitAnswered without the publishes to topics that a request does not concern. concerns runs like an
 // encode function.

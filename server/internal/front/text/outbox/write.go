@@ -25,7 +25,6 @@ func (b *Outbox) Write(nc net.Conn) error {
 		b.freeLocked()
 	}()
 	var out []byte
-	var acks []Ack
 	var receipts []receipt
 	for {
 		b.mu.Lock()
@@ -38,11 +37,10 @@ func (b *Outbox) Write(nc net.Conn) error {
 		case b.dead:
 			b.mu.Unlock()
 			return nil
-		case len(b.acks) > 0 && !b.sealed:
+		case b.acksDueLocked():
 			b.gatherAcksLocked()
-			acks, b.acks = b.acks, acks[:0]
+			b.acknowledgeLocked()
 			b.mu.Unlock()
-			acks = b.acknowledge(acks)
 			continue
 		case len(b.buf) == 0 && b.piecesDueLocked():
 			if err := b.writePiecesLocked(nc); err != nil {
@@ -95,6 +93,25 @@ func (b *Outbox) SendOwn() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.buf) <= bufferKeep && b.trySendLocked()
+}
+
+// isIdleLocked reports whether the writer waits, and has nothing to send.
+func (b *Outbox) isIdleLocked() bool {
+	return b.idleConn != nil && len(b.buf) == 0 && len(b.acks.due) == 0 && !b.acks.isPublishing && !b.dead
+}
+
+// answerNowLocked does the work of an idle writer as far as that needs no wait. It may release the lock meanwhile.
+func (b *Outbox) answerNowLocked() {
+	b.collectLocked()
+	if b.acksDueLocked() {
+		b.acknowledgeLocked()
+	}
+	if len(b.buf) <= directBytesMax {
+		b.trySendLocked()
+	}
+	if b.dueLocked() {
+		b.ready.Signal()
+	}
 }
 
 // trySendLocked keeps the lock during the write, which is small and does not wait.
@@ -162,7 +179,8 @@ func (b *Outbox) reserveLocked(bytes int) {
 // dueLocked reports whether the writer has work.
 func (b *Outbox) dueLocked() bool {
 	b.collectLocked()
-	return b.dead || len(b.buf) > 0 || len(b.acks) > 0 && !b.sealed || b.piecesDueLocked() || b.finished && (b.head == nil || b.sealed)
+	isOver := b.finished && (b.head == nil || b.sealed) && !b.acks.isPublishing
+	return b.dead || len(b.buf) > 0 || b.acksDueLocked() || b.piecesDueLocked() || isOver
 }
 
 // setSending records that the writer has sent all but rest bytes.

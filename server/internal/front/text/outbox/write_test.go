@@ -2,13 +2,16 @@ package outbox
 
 import (
 	"bytes"
+	"cmp"
 	"io"
 	"net"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 func socketPair(t *testing.T) (client, server net.Conn) {
@@ -116,5 +119,50 @@ func TestSendLoneWritesOnlyWhereTheWriterHasNoAdvantage(t *testing.T) {
 				t.Errorf("%d of %d bytes have arrived, and %d were counted", len(got), len(want), b.Sent().Bytes)
 			}
 		})
+	}
+}
+
+func TestResolvedAnswersOnlyALoneRequestItself(t *testing.T) {
+	for _, test := range []struct {
+		name     string
+		requests int
+		outcome  handle.Outcome
+		isSent   bool
+	}{
+		{"lone", 1, written, true},
+		{"beside another request", 2, written, false},
+		{"in a shared write group", 1, handle.Outcome{N: 1, IsShared: true}, false},
+	} {
+		_, server := socketPair(t)
+		acks := 0
+		b := New(Options{Limit: 1 << 20, WriteDeadline: time.Minute, Acknowledge: func(due []Ack) { acks += len(due) }})
+		b.idleConn = server
+		var first *Answer
+		for range test.requests {
+			first = cmp.Or(first, b.Reserve(Request{Partition: partitionOf("t"), Once: true, Verb: line.Produce, Reply: []byte("r")}))
+		}
+		first.Resolved(test.outcome)
+		if sent := b.Sent().Bytes; sent > 0 != test.isSent || acks == 1 != test.isSent {
+			t.Errorf("%s: %d bytes and %d acknowledgements were sent", test.name, sent, acks)
+		}
+	}
+}
+
+func TestWriterEndsOnlyAfterTheAcknowledgementOfAnotherGoroutine(t *testing.T) {
+	client, server := socketPair(t)
+	b := New(Options{Limit: 1 << 20, WriteDeadline: time.Minute})
+	b.opt.Acknowledge = func([]Ack) {
+		b.Finish()
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if b.dueLocked() {
+			t.Error("the writer ends before the acknowledgement is queued")
+		}
+		b.buf = append(b.buf, "ack"...)
+	}
+	b.idleConn = server
+	reserveReply(b, partitionOf("t"), "r").Resolved(written)
+	if got := received(b, client, server); got != "ack" {
+		t.Errorf("the client gets %q", got)
 	}
 }
