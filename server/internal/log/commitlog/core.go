@@ -20,6 +20,7 @@ type core struct {
 	watermark watermark
 	removals  Removals
 	watchers  watchers
+	points    points
 
 	ctx    context.Context // ends when the partition is closed
 	cancel context.CancelFunc

@@ -71,7 +71,7 @@
 // so a later leader finds the newer removals again by a replay. A deletion or a change of the rules does not follow
 // from the log. It is stored before the next record, and followers store it before their fetches count
 // (replication/removals.go). Gets and refused expectations wait until what they have seen is committed
-// (streamrules_answer.go). log/recordindex reads one record with one small read. A record in the log for each removal was
+// (streamrules_answer.go). log/recordindex reads one record with one small read (points.go). A record in the log for each removal was
 // rejected, because sequences would differ from JetStream's. The stored note also has the markers that are not written
 // yet, and the times of arrival where timestamps differ from the clock (limits/arrival.go). A batch with message ids
 // and old timestamps has its arrival as its base timestamp, from which a rebuild counts their window.

@@ -45,13 +45,14 @@ func (f *Fetcher) leadersRecords(ctx context.Context, off record.Offset) (*route
 		return nil, err
 	}
 	r, l := f.tiering.readersRoute()
+	source := f.versionOf(r)
 	evicted := f.tiering.EvictedBelow()
 	reader, err := l.Reader(ctx, off)
 	if err != nil {
 		return nil, f.route.readFailed(ctx, r, err)
 	}
 	tiered, _ := l.(*tieredLog)
-	return &routedReader{Reader: reader, tiering: f.tiering, route: r, tiered: tiered, evicted: evicted}, nil
+	return &routedReader{Reader: reader, tiering: f.tiering, route: r, source: source, tiered: tiered, evicted: evicted}, nil
 }
 
 func (f *Fetcher) extent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
@@ -125,6 +126,7 @@ type routedReader struct {
 	Reader
 	tiering *Tiering
 	route   *route
+	source  logVersion
 	tiered  *tieredLog  // may be nil
 	reads   *ReadCounts // nil: it does not count
 

@@ -207,6 +207,7 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 	p.rules.stop()
 	p.tiering.stop()
 	p.derived.close()
+	p.points.drop()
 	p.watchers.wake()
 }
 

@@ -149,7 +149,7 @@ func (sr *streamRules) offsetForLocked(inv *inventory, q *Question) record.Offse
 
 // readRecord returns a copy of the record at an offset of the leader's log, or nil.
 func (sr *streamRules) readRecord(ctx context.Context, inv *inventory, off record.Offset) (*record.Record, error) {
-	r, err := inv.points.Read(ctx, indexedLog{inv.log}, off)
+	r, err := sr.points.of(inv.logVersion).Read(ctx, indexedLog{inv.log}, off)
 	if damage, ok := errors.AsType[*logio.CorruptError](err); ok {
 		if errors.Is(sr.route.readFailed(ctx, sr.route.Load(), err), logio.ErrMoved) {
 			return nil, errOutdated

@@ -12,7 +12,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/system/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
-	"github.com/trunkline-mq/trunkline/server/internal/log/recordindex"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
@@ -31,7 +30,6 @@ type inventory struct {
 	clock     inventoryClock
 	inventorySource
 
-	points  recordindex.Index
 	pending pendingRemovals
 	markers markers
 	// requested counts the removals that do not follow from the log. confirmed counts those that all in-sync replicas
@@ -50,9 +48,7 @@ type inventory struct {
 
 // inventorySource identifies the records of an inventory.
 type inventorySource struct {
-	log         Log
-	since       record.Epoch // of the leadership
-	truncations uint64
+	logVersion
 	// Below storedOutcomes, the stored removals say which records are aborted. The log may have lost markers in a repair.
 	storedOutcomes record.Offset
 }
@@ -70,9 +66,7 @@ func (sr *streamRules) currentInventory() *inventory {
 
 // isCurrent reports whether inv belongs to the present leadership, log and kind of stream.
 func (sr *streamRules) isCurrent(inv *inventory) bool {
-	r := sr.route.Load()
-	sameLeadership := r.role == roleLeading && r.log == inv.log && r.since == inv.since
-	return sameLeadership && sr.watermark.truncations.Load() == inv.truncations && inv.exact == (sr.cfg.settings().Limits != nil)
+	return sr.isLeading(inv.logVersion) && inv.exact == (sr.cfg.settings().Limits != nil)
 }
 
 // rulesFor returns the rules that apply now. before has an inventory's rules so far, and may be nil. These rules stay
@@ -145,7 +139,7 @@ func (sr *streamRules) loadInventory(inv *inventory, txns *outcomes) (*removal.F
 
 // buildInventory reads the log, and makes the result the inventory of the partition. Writers and readers wait meanwhile.
 func (sr *streamRules) buildInventory(ctx context.Context, r *route) error {
-	source := inventorySource{log: r.log, since: r.since, truncations: sr.watermark.truncations.Load()}
+	source := inventorySource{logVersion: sr.versionOf(r)}
 	inv := &inventory{inventorySource: source, exact: sr.cfg.settings().Limits != nil, start: r.log.LogStart()}
 	if down := r.log.Stats().Down; down != nil {
 		return down

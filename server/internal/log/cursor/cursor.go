@@ -45,6 +45,7 @@ type Cursor struct {
 	filter      Filter // nil: all records are selected
 	all         bool   // removed records are returned, too
 	whole       bool   // no record of batch can be removed
+	learns      bool   // the next batch is read for one record, so commitlog.Fetcher.Peek may find its others
 	meter       *meter // nil: its memory is not counted
 }
 
@@ -171,6 +172,9 @@ func (c *Cursor) selected(ctx context.Context, end record.Offset, r *record.Reco
 			c.next = min(live, end)
 			continue
 		}
+		if next > c.next+seekRecords && c.peek(next, r) {
+			return next, true, nil
+		}
 		c.jump(next)
 		off, ok, err := c.read(ctx, end, r)
 		if err != nil || ok && off == next {
@@ -182,6 +186,29 @@ func (c *Cursor) selected(ctx context.Context, end record.Offset, r *record.Reco
 		c.Release()
 		c.next = next + 1
 	}
+}
+
+// Only is Record for a caller that wants only the record at the cursor's offset. It returns false if there is none.
+func (c *Cursor) Only(ctx context.Context, r *record.Record) (bool, error) {
+	want := c.next
+	if c.peek(want, r) {
+		return true, nil
+	}
+	off, ok, err := c.Record(ctx, c.part.ReadBound(), r)
+	return ok && off == want, err
+}
+
+// peek moves past a record and returns it, if that is possible without reading its batch.
+func (c *Cursor) peek(off record.Offset, r *record.Record) bool {
+	found := c.part.Fetcher().Peek(off)
+	c.learns = found == nil
+	if found == nil {
+		return false
+	}
+	c.Release()
+	c.next = off + 1
+	*r = *found
+	return true
 }
 
 // jump moves forward to next.
@@ -329,6 +356,10 @@ func (c *Cursor) fetch(ctx context.Context, end record.Offset) error {
 			return err
 		}
 		c.batch.SetAdmit(c.meter.admitRecord)
+	}
+	if c.learns {
+		c.learns = false
+		c.part.Fetcher().Learn(c.reader, b)
 	}
 	c.batch.Reset(b, int(codec.BatchLimit(len(b)))) // message.bytes bounds a batch as it is sent, and may have changed since
 	c.in = true

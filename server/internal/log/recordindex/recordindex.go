@@ -19,7 +19,8 @@ import (
 )
 
 const (
-	pieceBytes = 2 << 10 // a piece ends after as many
+	pieceBytes   = 2 << 10 // a piece ends after as many
+	peekBytesMax = 16 << 10
 	// learnBytes is how much of the log a search indexes.
 	learnBytes = 48 << 10
 	// piecesMax limits an Index to 16 MiB, for half a GiB of the log. A full one starts over.
@@ -82,12 +83,7 @@ func (x *Index) after(off record.Offset) int {
 }
 
 func (x *Index) readPiece(ctx context.Context, files *logdir.Log, off record.Offset) (_ *record.Record, ok bool) {
-	var p piece
-	x.mu.RLock()
-	if i := x.after(off); i < len(x.pieces) && x.pieces[i].first <= off {
-		p = x.pieces[i]
-	}
-	x.mu.RUnlock()
+	p := x.pieceOf(off)
 	if p.size == 0 || files == nil || budget.FromContext(ctx).Admit(ctx)(int(p.size)) != nil {
 		return nil, false
 	}
@@ -95,10 +91,58 @@ func (x *Index) readPiece(ctx context.Context, files *logdir.Log, off record.Off
 	if p.size <= 4*learnBytes {
 		defer scanners.Put(s)
 	}
+	b := s.load(files, p, off)
+	if b == nil {
+		return nil, false
+	}
+	r, err := s.find(ctx, b, off)
+	return r, err == nil
+}
+
+// pieceOf returns the piece with an offset, or one without bytes.
+func (x *Index) pieceOf(off record.Offset) piece {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	if i := x.after(off); i < len(x.pieces) && x.pieces[i].first <= off {
+		return x.pieces[i]
+	}
+	return piece{}
+}
+
+// Peek returns a copy of the record at an offset if a known piece has it, and otherwise nil. It reads only small and
+// uncompressed pieces, so it needs no reservation.
+func (x *Index) Peek(files *logdir.Log, off record.Offset) *record.Record {
+	p := x.pieceOf(off)
+	if p.size == 0 || p.size > peekBytesMax {
+		return nil
+	}
+	s := scanners.Get().(*scanner)
+	defer scanners.Put(s)
+	b := s.load(files, p, off)
+	if b == nil || b.Codec() != record.CodecNone {
+		return nil
+	}
+	r, _ := s.scan(b, off) // a reader reports the error
+	return r
+}
+
+// Learn indexes the batch that a reader has just returned.
+func (x *Index) Learn(from *logdir.Reader, b record.Batch) {
+	if b.Codec() == record.CodecNone && len(b) > 2*pieceBytes {
+		x.insert(cut(nil, b, positionOf(from, b)))
+	}
+}
+
+func positionOf(from *logdir.Reader, b record.Batch) int32 {
+	return int32(from.Position()) - int32(len(b))
+}
+
+// load returns the batch, or the part of it, in which a piece has an offset. It returns nil if the file has changed.
+func (s *scanner) load(files *logdir.Log, p piece, off record.Offset) record.Batch {
 	s.piece = slices.Grow(s.piece[:0], record.HeaderBytes+int(p.size))[:record.HeaderBytes+p.size]
 	b := record.Batch(s.piece[record.HeaderBytes:])
 	if !files.Peek(b, off, int64(p.position)) || crc32.Checksum(b, castagnoli) != p.sum {
-		return nil, false
+		return nil
 	}
 	if p.records > 0 {
 		b = s.piece
@@ -108,8 +152,7 @@ func (x *Index) readPiece(ctx context.Context, files *logdir.Log, off record.Off
 			b = b[b.Size():]
 		}
 	}
-	r, err := s.find(ctx, b[:b.Size()], off)
-	return r, err == nil
+	return b[:b.Size()]
 }
 
 // scanner is the memory for walking a batch.
@@ -197,7 +240,7 @@ func (x *Index) search(ctx context.Context, l Log, off record.Offset) (*record.R
 		files.SetAdmit(func(int) error { return budget.ErrFull }) // the index alone is not worth a larger buffer
 		var pieces []piece
 		for read := 0; err == nil && read < learnBytes; b, err = reader.Next(ctx, end) {
-			pieces, read = cut(pieces, b, int32(files.Position())-int32(len(b))), read+len(b)
+			pieces, read = cut(pieces, b, positionOf(files, b)), read+len(b)
 		}
 		x.insert(pieces)
 	}

@@ -110,11 +110,11 @@ func (s *Service) read(ctx context.Context, t *broker.Topic, id partition.ID, of
 	from.MeterWith(budget.FromContext(ctx), 0)
 	defer from.Release()
 	var r record.Record
-	at, ok, fail := from.Record(ctx, p.ReadBound(), &r)
+	ok, fail := from.Only(ctx, &r)
 	if fail != nil && p.Log().Stats().LogStart <= off {
 		return Message{}, faultOf(cursor.ReadFailed(p, fail))
 	}
-	if !ok || at != off {
+	if !ok {
 		return Message{}, ErrNoMessage
 	}
 	r.Value = bytes.Clone(r.Value)
