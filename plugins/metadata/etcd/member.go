@@ -20,6 +20,9 @@ import (
 	grpcmeta "google.golang.org/grpc/metadata"
 )
 
+// WindowBytes is the size of gRPC's flow control windows. Without a fixed size, each message causes a ping that measures the link.
+const WindowBytes = 4 << 20
+
 // member is a connection to one server of etcd. Only term changes after dial.
 //
 // Its calls fail at once without a connection, and are not repeated. The defaults of etcd's client would hide why a
@@ -86,7 +89,10 @@ func (o *Options) dial(ctx context.Context, address string) (_ *member, err erro
 	if m.tls, err = o.readTLS(); err != nil {
 		return nil, err
 	}
-	options := []grpc.DialOption{grpc.WithNoProxy(), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32))}
+	options := []grpc.DialOption{
+		grpc.WithNoProxy(), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
+		grpc.WithStaticStreamWindowSize(WindowBytes), grpc.WithStaticConnWindowSize(WindowBytes),
+	}
 	if o.Transport != nil {
 		options = append(options, grpc.WithContextDialer(o.Transport.Dial))
 	}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -75,11 +76,11 @@ func (n *Node) watchSession(ctx context.Context, s metadata.Session, entry catal
 		} else {
 			n.replicas.Registered(incarnation, lease)
 			n.setAway(n.whyReadOnly(ctx))
-			pause = min(renewEvery, time.Until(lease)/4)
+			pause = renewPause(time.Until(lease))
 			n.updateEntry(ctx, &entry)
 		}
 		select {
-		case <-time.After(pause):
+		case <-backoff.NextTick(pause):
 		case done := <-n.announcements:
 			n.updateEntry(ctx, &entry)
 			close(done)
@@ -89,6 +90,12 @@ func (n *Node) watchSession(ctx context.Context, s metadata.Session, entry catal
 			return
 		}
 	}
+}
+
+// renewPause returns at most a quarter of a lease. Whole seconds let a renewal share its wake-ups with other periodic work.
+func renewPause(lease time.Duration) time.Duration {
+	pause := min(renewEvery, lease/4)
+	return cmp.Or(pause.Truncate(time.Second), pause)
 }
 
 // whyReadOnly returns why the metadata store refuses changes although it renews sessions, or nil.

@@ -11,10 +11,12 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
+	grpcbackoff "google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/internal/system/wake"
+	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd"
 )
 
 const (
@@ -73,7 +75,7 @@ func (p *prober) probeUntilFenced(ctx context.Context, changed wake.Signal) erro
 	}
 	defer func() { _ = conn.Close() }() // nothing is buffered
 	defer p.record(health{})
-	for pause := probeRetry; p.due.Wait(ctx, time.After(pause)); {
+	for pause := probeRetry; p.due.Wait(ctx, backoff.NextTick(pause)); {
 		found := p.probe(ctx, conn)
 		p.record(found)
 		if p.isFenced() {
@@ -165,8 +167,8 @@ func connect(dial func(context.Context) (net.Conn, error)) (*grpc.ClientConn, er
 	return grpc.NewClient("passthrough:///member",
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }),
-		grpc.WithStaticStreamWindowSize(1<<20), // otherwise each response causes a ping that measures the link
+		grpc.WithStaticStreamWindowSize(etcd.WindowBytes),
 		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff: backoff.Config{BaseDelay: probeRetry, MaxDelay: probeRetry, Multiplier: 1}, MinConnectTimeout: time.Minute,
+			Backoff: grpcbackoff.Config{BaseDelay: probeRetry, MaxDelay: probeRetry, Multiplier: 1}, MinConnectTimeout: time.Minute,
 		}))
 }
