@@ -92,4 +92,6 @@ const (
 	KindTrimmedIDs Kind = 19
 	// KindRemovals asks a leader for the removals that a follower lacks, and acknowledges the earlier ones.
 	KindRemovals Kind = 24
+	// KindEpoch asks for the highest leader epoch that a replica knows.
+	KindEpoch Kind = 25
 )

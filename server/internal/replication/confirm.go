@@ -2,13 +2,16 @@ package replication
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/peer"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
@@ -97,12 +100,10 @@ func (d *driver) runRound() error {
 	defer calls.Wait()
 	ctx, cancel := context.WithTimeout(d.ctx, describeTime)
 	defer cancel()
-	answers, stored := make(chan bool, len(rivals)), make(chan bool, 1)
+	answers, stored := make(chan rivalAnswer, len(rivals)), make(chan bool, 1)
 	for _, broker := range rivals {
-		calls.Go(func() {
-			l, err := d.part.describeAt(ctx, broker)
-			answers <- err == nil && l.Epoch == epoch
-		})
+		forget := d.part.askEpoch(broker, epoch, answers)
+		defer forget()
 	}
 	askStore := sync.OnceFunc(func() { calls.Go(func() { stored <- d.isStoredLeader(ctx, epoch) }) })
 	late := time.After(rivalTime)
@@ -110,8 +111,15 @@ func (d *driver) runRound() error {
 		select {
 		case <-late:
 			askStore()
-		case same := <-answers:
-			if !same {
+		case <-ctx.Done():
+			return errUnconfirmed
+		case a := <-answers:
+			if a.isOld {
+				calls.Go(func() {
+					l, err := d.part.describeAt(ctx, a.broker)
+					answers <- rivalAnswer{hasEpoch: err == nil && l.Epoch == epoch}
+				})
+			} else if !a.hasEpoch {
 				rivalFailed = true
 				askStore()
 			} else if missing--; missing == 0 {
@@ -125,6 +133,54 @@ func (d *driver) runRound() error {
 		}
 	}
 	return errUnconfirmed
+}
+
+// The body of peer.KindEpoch is a topic id and a partition in four bytes. The answer is an epoch in four bytes, which is
+// noEpoch without an open replica.
+
+const noEpoch record.Epoch = -1
+
+// rivalAnswer says whether a rival has the leader's epoch.
+type rivalAnswer struct {
+	broker   int32
+	hasEpoch bool
+	isOld    bool // release 0.7.0 does not know peer.KindEpoch
+}
+
+// askEpoch sends one answer to a channel that has room for it, at the latest when forget is called.
+func (p *part) askEpoch(broker int32, epoch record.Epoch, answers chan<- rivalAnswer) (forget func()) {
+	to := p.m.opt.Link(broker)
+	if to == nil {
+		answers <- rivalAnswer{}
+		return func() {}
+	}
+	id := to.Start(peer.KindEpoch, func(m peer.Message, err error) {
+		defer m.Free()
+		switch {
+		case err != nil:
+			answers <- rivalAnswer{}
+		case m.Kind != peer.KindInterim:
+			answers <- parseRivalAnswer(broker, epoch, m.Body)
+		}
+	}, binary.BigEndian.AppendUint32([]byte(p.id.TopicID), uint32(p.id.Partition)))
+	return func() { to.Forget(id) }
+}
+
+func parseRivalAnswer(broker int32, epoch record.Epoch, body []byte) rivalAnswer {
+	return rivalAnswer{broker: broker, hasEpoch: len(body) == 4 && epochAt(body) == epoch, isOld: len(body) == 0}
+}
+
+func (m *Manager) serveEpoch(r *peer.Request) {
+	if len(r.Body) != topicIDBytes+4 {
+		r.Reject(fmt.Errorf("%w: a request for an epoch of %d bytes", errCodec, len(r.Body)))
+		return
+	}
+	id := catalog.PartID{TopicID: string(r.Body[:topicIDBytes]), Partition: int(binary.BigEndian.Uint32(r.Body[topicIDBytes:]))}
+	epoch := noEpoch
+	if d := m.driver(id); d != nil {
+		d.replica.Inspect(func(machine *replica.Replica) { epoch = machine.Epoch() })
+	}
+	r.Answer(binary.BigEndian.AppendUint32(nil, uint32(epoch)))
 }
 
 // isStoredLeader reports whether the metadata store still has an epoch of this leader.

@@ -44,6 +44,8 @@ func (m *Manager) Serve(r *peer.Request) {
 		m.serveFetch(r)
 	case peer.KindReplica:
 		m.serveDescription(r)
+	case peer.KindEpoch:
+		m.serveEpoch(r)
 	case peer.KindAssignments:
 		m.serveAssignments(r)
 	case peer.KindTrimmedIDs:
