@@ -160,10 +160,11 @@ func (t *Topic) RefreshAll(ctx context.Context) error {
 		}
 		tasks.Go(func() error {
 			var err *errcode.Error
-			if p != nil {
+			if p == nil {
+				p, err = t.Partition(partition.ID(id))
+			}
+			if err == nil {
 				err = p.Refresh(ctx)
-			} else {
-				_, err = t.Partition(partition.ID(id))
 			}
 			if err != nil {
 				return err

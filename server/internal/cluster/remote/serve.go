@@ -126,8 +126,12 @@ const answerTime = 30 * time.Second
 // answer answers a request that changes no records, or trims them.
 func (c *client) answer(h head, args []byte, r *peer.Request) {
 	p, fault := c.server.find(c.ctx, h.topicID, h.id)
+	var q commitlog.Question
+	isQuestion := r.Kind == peer.KindAsk && json.Unmarshal(args, &q) == nil
 	switch {
 	case fault != nil:
+	case isQuestion:
+		fault = p.RefreshFor(c.ctx, &q)
 	case r.Kind == peer.KindRead:
 		fault = p.AwaitReadable(c.ctx, record.Offset(binary.BigEndian.Uint64(args)))
 	default:
@@ -141,7 +145,14 @@ func (c *client) answer(h head, args []byte, r *peer.Request) {
 	defer cancel()
 	memory := p.Budget().NewReservation(budget.Request) // readers here may hold theirs while they wait for that broker
 	defer memory.Release()
-	data, err := do(budget.NewContext(ctx, memory), p, r.Kind, args)
+	ctx = budget.NewContext(ctx, memory)
+	var data []byte
+	var err error
+	if isQuestion {
+		data, err = ask(ctx, p, q)
+	} else {
+		data, err = do(ctx, p, r.Kind, args)
+	}
 	if err != nil {
 		r.Answer(appendFault(c.state(p, &h, outcomeFailed), faultOf(p, err)))
 		return
@@ -158,7 +169,16 @@ func (s *Server) readable(ctx context.Context, k key) (*commitlog.Partition, *er
 	return p, fault
 }
 
-// do does the work for a request and returns the data of the answer.
+// ask returns the data of the answer to a question.
+func ask(ctx context.Context, p *commitlog.Partition, q commitlog.Question) ([]byte, error) {
+	reply, err := p.Answer(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(reply)
+}
+
+// do does the work for any other request and returns the data of the answer.
 func do(ctx context.Context, p *commitlog.Partition, kind peer.Kind, args []byte) ([]byte, error) {
 	at := func(i int) int64 { return int64(binary.BigEndian.Uint64(args[8*i:])) }
 	switch kind {
@@ -188,16 +208,6 @@ func do(ctx context.Context, p *commitlog.Partition, kind peer.Kind, args []byte
 	case peer.KindTrim:
 		_, err := p.TrimLeader(ctx, record.Offset(at(0)))
 		return nil, err
-	case peer.KindAsk:
-		var q commitlog.Question
-		if json.Unmarshal(args, &q) != nil {
-			break
-		}
-		reply, err := p.Answer(ctx, q)
-		if err != nil {
-			return nil, err
-		}
-		return json.Marshal(reply)
 	}
 	return nil, errcode.New(errcode.NotSupported, "this broker does not know a request of another one", "upgrade both brokers to the same version")
 }

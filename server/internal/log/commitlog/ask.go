@@ -31,6 +31,10 @@ type Question struct {
 
 	Search *Search `json:"search,omitempty"`
 	Count  int64   `json:"count,omitempty"` // with AskNthLast
+
+	// IsRefreshed means that the reply may lack what was acknowledged after the asker's last Refresh. The leader then need not
+	// ask its followers again, because it is the one that they have confirmed or a later one.
+	IsRefreshed bool `json:"refreshed,omitempty"`
 }
 
 // Action is what a Question asks for.
@@ -92,7 +96,7 @@ func (p *Partition) Ask(ctx context.Context, q Question) (Reply, *errcode.Error)
 		r := p.route.Load()
 		if r.role != roleLeading {
 			reply, err = r.remote.Ask(limited, q)
-		} else if fault := p.RefreshLeader(limited); fault != nil {
+		} else if fault := p.RefreshFor(limited, &q); fault != nil {
 			err = fault
 		} else {
 			reply, err = p.Answer(limited, q)
@@ -109,7 +113,12 @@ func (p *Partition) Ask(ctx context.Context, q Question) (Reply, *errcode.Error)
 	}
 }
 
-// Answer answers a question at the leader, after RefreshLeader.
+// RefreshFor is RefreshLeader for a question.
+func (p *Partition) RefreshFor(ctx context.Context, q *Question) *errcode.Error {
+	return p.refresh(ctx, false, !q.IsRefreshed)
+}
+
+// Answer answers a question at the leader, after RefreshFor.
 func (p *Partition) Answer(ctx context.Context, q Question) (Reply, error) {
 	if q.Action == AskSubjects && q.Search != nil {
 		return p.tiering.answerSearch(ctx, q.Search)

@@ -67,3 +67,17 @@ func TestRefreshAsksAgainIfTheLeaderChangesBeforeItsAnswer(t *testing.T) {
 		}
 	})
 }
+
+func TestLeaderAsksItsFollowersUnlessTheAskerHasRefreshed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, _, _ := leadOneFollower(t, &memoryLog{})
+		next := *p.part.route.Load()
+		next.driver = unconfirmedLeader{}
+		p.part.route.current.Store(&next)
+		for _, isRefreshed := range []bool{true, false} {
+			if fault := p.part.RefreshFor(t.Context(), &Question{IsRefreshed: isRefreshed}); (fault == nil) != isRefreshed {
+				t.Errorf("refreshed %v: got %v", isRefreshed, fault)
+			}
+		}
+	})
+}

@@ -230,14 +230,16 @@ func (s *Service) makeConsumer(ctx context.Context, client *service.Client, t *b
 // startOf returns where a consumer begins in each partition.
 func (s *Service) startOf(ctx context.Context, t *broker.Topic, c *ConsumerConfig) ([]address.Address, *Fault) {
 	var all []address.Address
-	t.RefreshAll(ctx)
+	isRefreshed := t.RefreshAll(ctx) == nil
 	for id := range partition.ID(t.Meta.Partitions) {
 		p, err := t.Partition(id)
 		if err != nil {
 			return nil, faultOf(err)
 		}
-		if err := awaitLeader(ctx, p); err != nil {
-			return nil, err
+		if !isRefreshed {
+			if err := awaitLeader(ctx, p); err != nil {
+				return nil, err
+			}
 		}
 		at := c.start()
 		switch {

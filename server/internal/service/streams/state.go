@@ -89,7 +89,7 @@ func (s *Service) usage(ctx context.Context, t *broker.Topic, p *extent) limits.
 	ctx, cancel := context.WithTimeout(ctx, refreshTime)
 	defer cancel()
 	if t.Set.IsExact() && p.log.Down() == nil {
-		if reply, err := p.log.Ask(ctx, commitlog.Question{Action: commitlog.AskUsage}); err == nil {
+		if reply, err := p.log.Ask(ctx, commitlog.Question{Action: commitlog.AskUsage, IsRefreshed: p.isRefreshed}); err == nil {
 			p.start, p.end = p.log.Log().LogStart(), p.log.ReadBound()
 			return reply.Usage
 		}

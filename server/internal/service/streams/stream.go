@@ -62,9 +62,10 @@ type LocalState struct {
 
 // extent is the part of a partition that exists.
 type extent struct {
-	log        *commitlog.Partition
-	start, end record.Offset
-	bytes      int64
+	log         *commitlog.Partition
+	start, end  record.Offset
+	bytes       int64
+	isRefreshed bool // the leader has confirmed it
 }
 
 // refreshTime limits how long an answer waits for other brokers.
@@ -82,7 +83,7 @@ func extents(ctx context.Context, t *broker.Topic) (all []extent, _ *Fault) {
 		p, err := t.Partition(id)
 		if p != nil {
 			stats := p.Log().Stats()
-			all = append(all, extent{p, stats.LogStart, p.ReadBound(), stats.Bytes})
+			all = append(all, extent{p, stats.LogStart, p.ReadBound(), stats.Bytes, failure == nil})
 			err = p.Down()
 		}
 		failure = cmp.Or(failure, err)

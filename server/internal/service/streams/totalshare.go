@@ -196,7 +196,7 @@ func (s *Service) ledExtents(ctx context.Context, t *broker.Topic) (all []extent
 			return nil, false
 		}
 		stats := p.Log().Stats()
-		all = append(all, extent{p, stats.LogStart, p.ReadBound(), stats.Bytes})
+		all = append(all, extent{log: p, start: stats.LogStart, end: p.ReadBound(), bytes: stats.Bytes})
 	}
 	return all, true
 }
