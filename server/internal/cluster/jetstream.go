@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
+	"github.com/trunkline-mq/trunkline/server/internal/taskset"
 )
 
 // Clients are the connections of this broker's clients.
@@ -90,6 +91,7 @@ func (n *Node) serveJetStream(r *peer.Request) {
 	default:
 		n.tasks.Go(func() {
 			defer r.Free()
+			taskset.GrowStack()
 			n.awaitInterest(r.From.Broker)
 			ctx, cancel := context.WithTimeout(context.Background(), commandTime)
 			defer cancel()

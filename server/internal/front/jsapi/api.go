@@ -67,7 +67,23 @@ func hasPrefix(subject []byte, prefix string) bool {
 func IsNext(subject []byte) bool { return hasPrefix(subject, nextPrefix) }
 
 // IsGet reports whether a request asks for one message, whose answer is not JSON.
-func IsGet(subject []byte) bool { return hasPrefix(subject, apiPrefix+"DIRECT.GET.") }
+func IsGet(subject []byte) bool { return hasPrefix(subject, getPrefix) }
+
+const getPrefix = apiPrefix + "DIRECT.GET."
+
+// LeaderOfGet returns the leader of the only partition that a get reads. It returns false if there is no cluster, and for
+// the requests that go to the stream's coordinator.
+func (s *API) LeaderOfGet(subject []byte) (broker int32, ok bool) {
+	if !IsGet(subject) {
+		return 0, false
+	}
+	stream, _, _ := bytes.Cut(subject[len(getPrefix):], []byte("."))
+	t := s.service.StreamTopic(string(stream))
+	if t == nil || streams.NeedsCoordinator(t) {
+		return 0, false
+	}
+	return t.Leader(0)
+}
 
 // Handle carries out a request and answers it.
 func (s *API) Handle(ctx context.Context, r *Request) {

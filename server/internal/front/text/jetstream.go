@@ -44,7 +44,8 @@ func (c *conn) publishJetStream(cmd *line.Command, subject []byte) (taken bool, 
 			return true, nil
 		}
 	}
-	if c.srv.opt.Peers != nil {
+	leader, isForLeader := c.srv.opt.JetStream.LeaderOfGet(subject)
+	if c.srv.opt.Peers != nil && !isForLeader {
 		if taken, err := c.passToGroups(cmd, route, subject); taken {
 			return true, err
 		}
@@ -54,11 +55,14 @@ func (c *conn) publishJetStream(cmd *line.Command, subject []byte) (taken bool, 
 	}
 	c.flushAcks()
 	if c.prepareRequest(cmd, route, subject) {
+		c.ok()
+		if isForLeader && c.passOn(leader, cmd, subject) { // otherwise this broker leads, or waits for the next leader
+			return true, nil
+		}
 		if c.mayGetAside(cmd, subject) {
 			c.startGet(cmd, subject)
 			return true, nil
 		}
-		c.ok()
 		r := &jsapi.Request{Client: c.client, Subject: string(subject), Reply: command.ReplyTo(cmd), Payload: cmd.Payload, From: c.box}
 		if s := &c.live.replies; jsapi.IsGet(subject) && !c.opt.Verbose {
 			s.message = live.Message{From: s, Batch: s.batch()}
@@ -130,12 +134,7 @@ func (c *conn) passToGroups(cmd *line.Command, route service.Route, subject []by
 		c.pub.waitedMS = steadyMS(time.Now())
 		return true, nil
 	}
-	m := jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload, User: c.client.Owner()}
-	if !jetstream.IsAck(subject) { // this broker has authorised it
-		m.Address = c.client.Address()
-		m.Identity = c.client.Identity()
-	}
-	if c.srv.opt.Peers.PassToGroups(at.Broker, &m) {
+	if c.passOn(at.Broker, cmd, subject) {
 		return true, nil
 	}
 	c.groups.pulls.NoteUnsent(subject)
@@ -143,6 +142,16 @@ func (c *conn) passToGroups(cmd *line.Command, route service.Route, subject []by
 		c.replyNoResponders(subject, reply)
 	}
 	return true, nil
+}
+
+// passOn sends a message to another broker. It returns false if there is no connection to that broker.
+func (c *conn) passOn(broker int32, cmd *line.Command, subject []byte) bool {
+	m := jetstream.Message{Subject: subject, Reply: command.ReplyTo(cmd), Payload: cmd.Payload, User: c.client.Owner()}
+	if !jetstream.IsAck(subject) { // this broker has authorised it
+		m.Address = c.client.Address()
+		m.Identity = c.client.Identity()
+	}
+	return c.srv.opt.Peers.PassToGroups(broker, &m)
 }
 
 // postponeAck keeps an acknowledgement for the next coordinator of its group. It returns false for other messages.

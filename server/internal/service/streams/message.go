@@ -62,6 +62,10 @@ func (m *Message) DirectHeader() []byte {
 	return append(m.Time.AppendFormat(append(header, "\r\nNats-Time-Stamp: "...), time.RFC3339Nano), "\r\n\r\n"...)
 }
 
+// NeedsCoordinator reports whether only the coordinator of a stream answers its gets. It removes the finished jobs of a
+// queue first, and a stream with several partitions has no single leader.
+func NeedsCoordinator(t *broker.Topic) bool { return isQueue(t) || t.Meta.Partitions != 1 }
+
 // Get returns the message that a request selects.
 func (s *Service) Get(ctx context.Context, c *service.Client, stream string, ask GetRequest) (Message, *Fault) {
 	t, fault := s.openSwept(ctx, c, service.Consume, stream)
