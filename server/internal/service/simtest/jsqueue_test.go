@@ -2,9 +2,11 @@ package simtest
 
 import (
 	"encoding/json"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -74,6 +76,33 @@ func TestConsumerWithAFilterContinuesAfterAPurge(t *testing.T) {
 			<-none.Messages()
 			scenario.Must(t, made.Purge(t.Context()))
 			scenario.Pass(t, js, c, name+".a")
+		}
+	})
+}
+
+func TestIdleQueuesCauseNoTrafficBetweenBrokers(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		sent := func() (sum int) {
+			for _, from := range c.Brokers {
+				for _, to := range c.Others(from) {
+					sum += c.Network.Sent(from.ID, to.ID)
+				}
+			}
+			return sum
+		}
+		idleBytes := func(from, to int) int {
+			for i := from; i < to; i++ {
+				scenario.CreateStream(t, c.Brokers[0], jetstream.StreamConfig{Name: fmt.Sprint("S", i), Retention: jetstream.WorkQueuePolicy, Replicas: 3})
+			}
+			<-time.After(10 * time.Second)
+			before := sent()
+			<-time.After(10 * time.Second)
+			return sent() - before
+		}
+		few, many := idleBytes(0, 1), idleBytes(1, 10)
+		if many > 2*few {
+			t.Errorf("the brokers exchange %d bytes with one queue, and %d bytes with ten", few, many)
 		}
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
 // limitsEvery is how often streams with limits of their own are checked.
@@ -32,11 +33,14 @@ func (s *Service) keepLimits() {
 	var limited []*broker.Topic
 	checked := make(map[string]string)    // what the limits depend on, by topic id
 	retryAt := make(map[string]time.Time) // after a failure or a long check, by topic id
+	followed := followedLogs{logs: make(map[*commitlog.Partition]bool), unread: make(chan struct{}, 1)}
+	defer followed.clear()
 	for version := uint64(0); ; {
 		if now := s.broker.Topics().Version() + 1; now != version {
 			version, limited = now, limited[:0]
 			clear(checked)
 			clear(retryAt)
+			followed.clear()
 			s.queues.forget(s.broker)
 			for _, t := range s.broker.Topics().All() {
 				if len(t.Meta.Stream) > 0 && (hasLimits(t) || t.Set.Mirror != "") {
@@ -52,6 +56,9 @@ func (s *Service) keepLimits() {
 				_ = s.groups.AdoptUsedConsumers(s.ctx, t.Meta.Name) // the next tick retries
 				continue
 			}
+			if s.broker.InCluster() {
+				followed.add(s.ctx, t)
+			}
 			switch state, begin := s.limitState(t), time.Now(); {
 			case checked[t.Meta.ID] == state || begin.Before(retryAt[t.Meta.ID]):
 			case s.applyLimits(s.ctx, t):
@@ -65,6 +72,38 @@ func (s *Service) keepLimits() {
 			return
 		}
 	}
+}
+
+// followedLogs keeps the ends of partitions up to date without requests. Other leaders report new records only to watchers.
+type followedLogs struct {
+	logs   map[*commitlog.Partition]bool
+	unread chan struct{} // of the watches
+}
+
+// add follows the partitions of a topic, and opens them if necessary.
+func (f *followedLogs) add(ctx context.Context, t *broker.Topic) {
+	isOpen := true
+	for id := range partition.ID(t.Meta.Partitions) {
+		p, _ := t.Open(id)
+		if p == nil {
+			isOpen = false
+		} else if !f.logs[p] {
+			f.logs[p] = true
+			p.Watch(f.unread)
+		}
+	}
+	if !isOpen {
+		ctx, cancel := context.WithTimeout(ctx, limitsEvery)
+		defer cancel()
+		_ = t.RefreshAll(ctx) // the next check tries again
+	}
+}
+
+func (f *followedLogs) clear() {
+	for p := range f.logs {
+		p.Unwatch(f.unread)
+	}
+	clear(f.logs)
 }
 
 // consumerPause is the pause between two checks of a queue for each of its consumers. A check visits all of them, so
@@ -98,11 +137,6 @@ func isQueue(t *broker.Topic) bool {
 
 // limitState returns a text that differs after a change of what the limits of a stream depend on.
 func (s *Service) limitState(t *broker.Topic) string {
-	if s.broker.InCluster() { // other leaders report new records only to readers
-		ctx, cancel := context.WithTimeout(s.ctx, limitsEvery)
-		defer cancel()
-		t.RefreshAll(ctx)
-	}
 	var state []byte
 	empty := true
 	for id := range partition.ID(t.Meta.Partitions) {
