@@ -113,6 +113,16 @@ func (r *Records) Reach(now time.Time, off record.Offset, attempt int) {
 	r.members.setStalled(l, false)
 }
 
+// IsSettled reports whether Tick would change no limit while no record is delivered.
+func (c *Consumers) IsSettled() bool {
+	for i := range c.all {
+		if l := &c.all[i]; l.paced && (l.finished > 0 || l.limit > limitStart || l.fastest > 0) {
+			return false
+		}
+	}
+	return true
+}
+
 // Tick adapts the limits of paced members to their speed. Call it about once a second.
 func (c *Consumers) Tick(at time.Time) {
 	now := c.timeline.nanos(at)

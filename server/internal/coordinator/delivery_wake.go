@@ -14,8 +14,8 @@ import (
 // A sender watches its logs, so each publish wakes it. A consumer whose filter rarely matches shares a subjectWatch with
 // the others instead, which wakes it only for its own subjects.
 //
-// A sender checks its members and partitions every second, unless it is at rest: it belongs to a JetStream consumer that has
-// finished all its records. Then only the following events concern it, and each of them wakes it.
+// A sender checks its members and partitions every second, unless it is at rest: it has finished all its records, and its
+// members need no checks. Then only the following events concern it, and each of them wakes it.
 //
 //	a new record, a truncation or a new leader      the watch of the log, or the subjectWatch
 //	a request, a subscriber, or a lifted refusal    Consumer.Progress
@@ -94,14 +94,14 @@ func (w *logWatch) end() {
 	*w = logWatch{}
 }
 
-// mayRestLocked reports whether the members let the sender rest. Only the members for JetStream's clients need no checks.
+// mayRestLocked reports whether the members let the sender rest. Share sessions and the owners of partitions never do.
 func (s *sender) mayRestLocked() bool {
 	for _, m := range s.consumers {
-		if m.waiter == nil || m.isShareSession {
+		if m.isShareSession || m.waiter == nil && (m.silent || m.left || m.receiver.Unconfirmed() > 0) {
 			return false
 		}
 	}
-	return s.api.name != ""
+	return s.group.sharesRecords() && s.members.IsSettled()
 }
 
 // passUnselectedLocked moves the position over the records for which the subjectWatch has not woken the sender. It does so only

@@ -203,3 +203,31 @@ func TestSubjectWatchReportsOnlyOffsetsWithoutARecordForTheWaiter(t *testing.T) 
 		}
 	}
 }
+
+func TestQueueRestsOnlyWhileItsMembersNeedNoChecks(t *testing.T) {
+	type row struct {
+		settings    string
+		unconfirmed int64
+		isSilent    bool
+		want        bool
+	}
+	runRows(t, map[string]row{
+		"confirmed":   {settings: sharing, want: true},
+		"unconfirmed": {settings: sharing, unconfirmed: 1},
+		"silent":      {settings: sharing, isSilent: true},
+		"owner":       {settings: ordered},
+	}, func(f *fixture, row row) {
+		f.create(row.settings, "")
+		r := f.subscribePaced()
+		r.room = 6
+		r.unconfirmed = row.unconfirmed
+		r.isSilent = row.isSilent
+		f.ack(r, 0, 1, 2, 3, 4)
+		f.pass(5 * checkEvery)
+		f.expect("at rest", f.group().sender.saving.isAtRest, row.want)
+		if row.want {
+			f.publish("t.even")
+			f.expect("delivered", r.got, offsets{0, 1, 2, 3, 4, 5})
+		}
+	})
+}

@@ -227,6 +227,8 @@ type fakeReceiver struct {
 	notices  []string
 	rounds   int  // calls of Begin
 	isAway   bool // it has no request for records
+
+	unconfirmed int64
 }
 
 func (r *fakeReceiver) Report(fault *errcode.Error) { r.notices = append(r.notices, fault.What) }
@@ -244,7 +246,7 @@ func (r *fakeReceiver) Send(d *Delivery) SendResult {
 }
 
 func (r *fakeReceiver) Silent(time.Time) bool { return r.isSilent }
-func (*fakeReceiver) Unconfirmed() int64      { return 0 }
+func (r *fakeReceiver) Unconfirmed() int64    { return r.unconfirmed }
 func (*fakeReceiver) End(*errcode.Error)      {}
 func (*fakeReceiver) Moved()                  {}
 func (r *fakeReceiver) Begin()                { r.rounds++ }

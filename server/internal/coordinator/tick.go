@@ -86,7 +86,7 @@ func (g *Group) tick() {
 		g.scheduleLocked(max(time.Until(end), 0)) // it may have passed during this tick
 	}
 	for id, session := range g.native.sessions {
-		if m, ok := g.native.members[id].(*Consumer); ok && m.waiter != nil { // JetStream's clients have no session
+		if _, isSubscription := g.native.members[id].(*Consumer); isSubscription && g.sharesRecords() { // the sender checks it
 			g.scheduleLocked(restTime)
 		} else {
 			g.scheduleLocked(session.timeout / checksPerSession)
