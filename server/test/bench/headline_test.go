@@ -34,8 +34,11 @@ type headline struct {
 
 var onlyDefaults = []column{withDefaults}
 
-// headlines are the loads of the README, of which there are at most twelve. They are chosen before a run, and include
-// loads in which Trunkline is slower. Never replace a load because of its result.
+// readmeRows are the headline loads that the README shows too.
+const readmeRows = "22a,22b,3,4,11a,13b,14b,15b"
+
+// headlines are the loads of the manual. Like readmeRows, they are chosen before a run, and include loads in which
+// Trunkline is slower. Never replace a load because of its result.
 var headlines = withCloudRuns([]headline{
 	{row{id: "22a", load: "nats.go: request and reply", servers: 1, isLive: true, onStreams: requestAndReply}, onlyDefaults},
 	{row{id: "22b", load: "nats.go: live subject, 1 subscriber", servers: 1, isLive: true, onStreams: fanOut(1)}, onlyDefaults},
@@ -46,8 +49,10 @@ var headlines = withCloudRuns([]headline{
 	{headlineRow("11a"), onlyDefaults},
 	{headlineRow("12a"), columns},
 	{headlineRow("13b"), columns},
+	{headlineRow("13d"), []column{withDefaults, withoutFsync}},
 	{headlineRow("14b"), columns},
 	{headlineRow("15b"), columns},
+	{headlineRow("16a"), []column{withDefaults, withoutFsync}},
 	{headlineRow("18b"), onlyDefaults}, // its rounds are twice as long, and its reader would use up the cloud disk's bandwidth
 })
 
@@ -302,7 +307,8 @@ func (h headline) finding(m measurement, c column) (finding, bool) {
 	}
 	counted := result{row: h.row, ours: ours[:e.rounds], theirs: theirs[:e.rounds]}
 	return finding{estimate: e, id: h.id, load: counted.speedName(), peer: h.peer(), column: c,
-		ours: h.meanText(counted.ours), theirs: h.meanText(counted.theirs), marks: counted.marks(), isPeerCold: m.PeerCold}, true
+		ours: h.meanText(counted.ours), theirs: h.meanText(counted.theirs), marks: counted.marks(), isPeerCold: m.PeerCold,
+		isDetail: !slices.Contains(strings.Split(readmeRows, ","), strings.TrimSuffix(h.id, cloudSuffix))}, true
 }
 
 // meanText returns the geometric mean of the rounds, so that the figures of two systems agree with their ratio.
@@ -395,8 +401,8 @@ func TestHeadlineRunReplacesOnlyItsOwnResults(t *testing.T) {
 		measured[h.id] = measurement{Readings: byName, DiskLimits: []float64{map[bool]float64{false: 0.1, true: 2}[h.isOnCloudDisk()]}}
 	}
 	results := newReport(headlines, measured)
-	loads := len(slices.CompactFunc(slices.Clone(results.findings), func(a, b finding) bool { return a.load == b.load }))
-	if loads > 12 || results.syncMillis != 0.1 || results.cloudSyncMillis != 2 {
+	loads := len(slices.CompactFunc(results.inReadme().findings, func(a, b finding) bool { return a.load == b.load }))
+	if loads != 8 || results.syncMillis != 0.1 || results.cloudSyncMillis != 2 {
 		t.Errorf("%d loads, and fsyncs of %v and %v ms", loads, results.syncMillis, results.cloudSyncMillis)
 	}
 	readme, err := results.readme(buildinfo.Version(""))

@@ -28,6 +28,7 @@ type finding struct {
 	ours, theirs   string // speeds, with their units
 	marks          string // see result.marks
 	isPeerCold     bool
+	isDetail       bool // only the manual shows it
 }
 
 // report has the results of BenchmarkHeadline.
@@ -42,6 +43,7 @@ func (r report) readme(release string) (string, error) {
 	if len(r.missing) > 0 {
 		return "", fmt.Errorf("the loads %s have no result", strings.Join(r.missing, ","))
 	}
+	r = r.inReadme()
 	intro := "Each figure is the speed of Trunkline " + release + " divided by that of the other system, so 2.0 means twice the rate or\n" +
 		"half the latency. By default, only Trunkline waits for fsync. All processes share one small machine.\n"
 	notes := "Trunkline is slower where the figure is bold. \"Level\" means that the 95 % confidence interval includes 1, and a range\n" +
@@ -50,6 +52,11 @@ func (r report) readme(release string) (string, error) {
 		notes += "\"Cold\" means that Kafka's JVM was still compiling in a load, which favours Trunkline.\n"
 	}
 	return intro + r.disks() + "\n" + r.ratioTable() + "\n" + notes, nil
+}
+
+func (r report) inReadme() report {
+	r.findings = slices.DeleteFunc(slices.Clone(r.findings), func(f finding) bool { return f.isDetail })
+	return r
 }
 
 // disks returns a sentence for each disk that was measured.
@@ -163,6 +170,7 @@ func TestReportShowsDisksAndNeverHidesAMissingLoad(t *testing.T) {
 		{estimate: faster, id: "1", load: "live", peer: "nats-server", column: withDefaults},
 		{estimate: faster, id: "2", load: "write", peer: "Kafka", column: withFsync, ours: "2/s", theirs: "1/s", marks: "†"},
 		{estimate: slower, id: "2-cloud", load: "write", peer: "Kafka", column: onCloudDisk},
+		{estimate: slower, id: "3", load: "detail", peer: "Kafka", column: withDefaults, isDetail: true},
 	}
 	for _, c := range []struct {
 		name            string
