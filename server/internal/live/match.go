@@ -16,7 +16,7 @@ const (
 
 // BytesMax returns by how much the subscription can raise Router.Bytes.
 func (s *Sub) BytesMax() int {
-	return s.ownBytes() + (strings.Count(s.pattern, ".")+1)*(nodeBytes+childrenBytes) + len(s.pattern)
+	return s.ownBytes() + (strings.Count(s.pattern, ".")+1)*nodeBytes + childrenBytes + len(s.pattern)
 }
 
 func (s *Sub) ownBytes() int {
@@ -29,10 +29,11 @@ func (s *Sub) ownBytes() int {
 // node is a node in the trie of patterns, which has one level for each token.
 type node struct {
 	parent *node
-	token  string // last token of the node's pattern
-	next   map[string]*node
-	star   *node // child for the token *
-	rest   *node // child for > at the end of a pattern
+	token  string           // last token of the node's pattern
+	only   *node            // child for a literal token while next is nil, which saves most nodes a map
+	next   map[string]*node // children for literal tokens
+	star   *node            // child for the token *
+	rest   *node            // child for > at the end of a pattern
 
 	plain       []*Sub
 	queueGroups []*queueGroup
@@ -114,21 +115,38 @@ func (n *node) child(token string, final bool, memory *atomic.Int64) *node {
 	case token == ">" && final:
 		place = &n.rest
 	default:
-		if below := n.next[token]; below != nil {
+		if below := literalChild(n, token); below != nil {
 			return below
 		}
-		if n.next == nil {
-			n.next = make(map[string]*node)
-			memory.Add(childrenBytes)
-		}
 		below := n.newChild(token, memory)
-		n.next[below.token] = below
+		n.addLiteral(below, memory)
 		return below
 	}
 	if *place == nil {
 		*place = n.newChild(token, memory)
 	}
 	return *place
+}
+
+// literalChild returns the child of n for a token that is no wildcard, or nil.
+func literalChild[Token string | []byte](n *node, token Token) *node {
+	if n.only != nil && n.only.token == string(token) {
+		return n.only
+	}
+	return n.next[string(token)]
+}
+
+func (n *node) addLiteral(below *node, memory *atomic.Int64) {
+	switch {
+	case n.next != nil:
+		n.next[below.token] = below
+	case n.only == nil:
+		n.only = below
+	default:
+		n.next = map[string]*node{n.only.token: n.only, below.token: below}
+		n.only = nil
+		memory.Add(childrenBytes)
+	}
 }
 
 // newChild copies the token, because the node may outlast the pattern.
@@ -170,6 +188,8 @@ func (n *node) remove(s *Sub, memory *atomic.Int64) (last bool) {
 			up.star = nil
 		case up.rest:
 			up.rest = nil
+		case up.only:
+			up.only = nil
 		default:
 			delete(up.next, n.token)
 			if len(up.next) == 0 {
@@ -184,7 +204,7 @@ func (n *node) remove(s *Sub, memory *atomic.Int64) (last bool) {
 }
 
 func (n *node) idle() bool {
-	return len(n.plain)+len(n.queueGroups)+len(n.remote)+len(n.next) == 0 && n.star == nil && n.rest == nil
+	return len(n.plain)+len(n.queueGroups)+len(n.remote)+len(n.next) == 0 && n.only == nil && n.star == nil && n.rest == nil
 }
 
 // drop removes s from list. The last subscription moves to the free place.
@@ -205,7 +225,7 @@ func (n *node) match(subject []byte, m *matches) {
 	if dot := bytes.IndexByte(subject, '.'); dot >= 0 {
 		token, after = subject[:dot], subject[dot+1:]
 	}
-	for _, below := range [2]*node{n.star, n.next[string(token)]} {
+	for _, below := range [2]*node{n.star, literalChild(n, token)} {
 		switch {
 		case below == nil:
 		case after == nil:
@@ -224,10 +244,10 @@ func (n *node) reaches(tokens []byte) bool {
 	case n.rest != nil:
 		return true
 	case len(tokens) == 0:
-		return n.star != nil || len(n.next) > 0
+		return n.star != nil || n.only != nil || len(n.next) > 0
 	}
 	token, after, _ := bytes.Cut(tokens, []byte{'.'})
-	return n.star.reaches(after) || n.next[string(token)].reaches(after)
+	return n.star.reaches(after) || literalChild(n, token).reaches(after)
 }
 
 func (n *node) collect(m *matches) {

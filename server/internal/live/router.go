@@ -90,6 +90,7 @@ type Options struct {
 	QueueGroup string    // one member of the group gets each message; empty: the subscription gets all messages
 	NotFrom    Publisher // publisher whose messages are not delivered; nil: all messages are delivered
 	Subscriber Subscriber
+	Owner      any    // what Router.Owners returns; may be nil
 	Remote     Remote // the broker that has the subscription, instead of a Subscriber; nil: this one
 }
 
@@ -99,7 +100,7 @@ type Sub struct {
 	notFrom             Publisher
 	remote              Remote // nil: the subscription belongs to this broker
 	// subscriber is nil after the subscription was removed, so that publishers' caches do not keep it in memory.
-	subscriber atomic.Pointer[Subscriber]
+	subscriber atomic.Pointer[ownedSubscriber]
 	answers    atomic.Bool // the subscription has received a message with a reply subject
 	filter     atomic.Pointer[Filter]
 
@@ -110,11 +111,15 @@ type Sub struct {
 	index int   // position in at.plain, or in the members of the queue group
 }
 
+type ownedSubscriber struct {
+	Subscriber
+	owner any
+}
+
 // NewSub returns a subscription. Router.Add starts its delivery.
 func NewSub(o Options) *Sub {
 	s := &Sub{pattern: o.Pattern, queueGroup: o.QueueGroup, notFrom: o.NotFrom, remote: o.Remote}
-	subscriber := o.Subscriber // a copy, so that o is not kept in memory
-	s.subscriber.Store(&subscriber)
+	s.subscriber.Store(&ownedSubscriber{o.Subscriber, o.Owner})
 	return s
 }
 
@@ -319,10 +324,27 @@ func (r *Router) Visit(subject []byte, f func(s Subscriber)) {
 	for _, list := range [2][]*Sub{m.plain, m.members} {
 		for _, s := range list {
 			if subscriber := s.subscriber.Load(); subscriber != nil {
-				f(*subscriber)
+				f(subscriber.Subscriber)
 			}
 		}
 	}
+}
+
+// Owners returns the Options.Owner of each subscription whose pattern matches a subject, whatever its filter decides.
+func (r *Router) Owners(subject []byte) (all []any) {
+	if hasEmptyToken(subject) {
+		return nil
+	}
+	var m matches
+	r.mu.RLock()
+	r.root.match(subject, &m)
+	r.mu.RUnlock()
+	for _, s := range append(m.plain, m.members...) {
+		if subscriber := s.subscriber.Load(); subscriber != nil && subscriber.owner != nil {
+			all = append(all, subscriber.owner)
+		}
+	}
+	return all
 }
 
 // HasReceiver reports whether there is a subscription for a subject at any broker. A caller that sends only while there
@@ -433,7 +455,7 @@ func (s *Sub) deliver(m *Message) bool {
 	if len(m.Reply) > 0 { // before the answer can arrive
 		s.router.inboxes.add(m.Reply)
 	}
-	if !(*subscriber).Deliver(m) {
+	if !subscriber.Deliver(m) {
 		return false
 	}
 	if len(m.Reply) > 0 && !s.answers.Load() {

@@ -200,6 +200,23 @@ func TestVisitFindsMembersOfQueueGroups(t *testing.T) {
 	}
 }
 
+func TestOwnersIgnoresFiltersAndEndedSubscriptions(t *testing.T) {
+	r := NewRouter()
+	add := func(o Options) *Sub {
+		s := NewSub(o)
+		r.Add(s)
+		return s
+	}
+	r.SetFilter(add(Options{Pattern: "a.*", Owner: "filtered"}), func([]byte) bool { return false })
+	add(Options{Pattern: "a.b", QueueGroup: "g", Owner: "member"})
+	add(Options{Pattern: "a.b"})
+	add(Options{Pattern: "a.c", Owner: "other"})
+	r.Remove(add(Options{Pattern: "a.>", Owner: "ended"}))
+	if got := r.Owners([]byte("a.b")); len(got) != 2 || got[0] != "filtered" || got[1] != "member" {
+		t.Errorf("found %v", got)
+	}
+}
+
 // model is the router as one would explain it: a list that is walked for each message.
 type model struct {
 	subs []modelSub

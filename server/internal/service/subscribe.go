@@ -50,7 +50,8 @@ type Subscription struct {
 	name     string // the subject in ask
 	dialect  Dialect
 	liveSub  *live.Sub     // entry in the router of live subjects; nil: it gets no live messages
-	topicSub *live.Sub     // entry in the router that reports new topics; nil: no topic can match
+	topicSub *live.Sub     // entry in watchers.byName; nil: liveSub serves as that, or no topic can match
+	mayMatch bool          // a topic can match
 	stop     chan struct{} // closed by Close
 	draining chan struct{} // closed by Drain: feeds end at the high watermark
 
@@ -77,7 +78,7 @@ func (c *Client) Subscribe(r *request.Sub, o SubscribeOptions, to Subscriber) (*
 			"use auth.oidc or an auth plugin; see docs/reference/sso.md")
 	}
 	s := &Subscription{
-		client: c, to: to, ask: r, name: name, dialect: c.dialect, stop: make(chan struct{}), draining: make(chan struct{}), feeds: make(map[string]*feed),
+		client: c, to: to, ask: r, name: name, dialect: c.dialect, stop: make(chan struct{}), draining: make(chan struct{}),
 		access: c.svc.changes.count.Load(), relayed: o.RecordsOnly,
 	}
 	err := s.refusal(c.Authorize)
@@ -88,11 +89,18 @@ func (c *Client) Subscribe(r *request.Sub, o SubscribeOptions, to Subscriber) (*
 	if err != nil {
 		return nil, err
 	}
-	if !never {
-		s.topicSub = live.NewSub(live.Options{Pattern: name, Subscriber: (*watcher)(s)})
+	s.mayMatch = !never
+	entry := live.Options{Pattern: name}
+	if s.mayMatch {
+		entry.Owner = s
 	}
 	if r.IsBare() && !o.RecordsOnly && address.ValidSubject(name) {
-		s.liveSub = live.NewSub(live.Options{Pattern: name, QueueGroup: r.Queue, Subscriber: to, NotFrom: o.NotFrom})
+		entry.QueueGroup = r.Queue
+		entry.Subscriber = to
+		entry.NotFrom = o.NotFrom
+		s.liveSub = live.NewSub(entry)
+	} else if s.mayMatch {
+		s.topicSub = live.NewSub(entry)
 	}
 	if err := s.checkRoomForNew(); err != nil {
 		return nil, err
@@ -167,7 +175,7 @@ func (s *Subscription) openFeeds(ctx context.Context, topics []*broker.Topic, no
 		}
 		s.count(bytes)
 		if isWithheld {
-			s.feeds[t.Meta.Name] = s.withheldFeed(t)
+			s.putFeed(s.withheldFeed(t))
 			continue
 		}
 		found, err := s.find(ctx, t, address.Latest, nowMS)
@@ -183,8 +191,7 @@ func (s *Subscription) openFeeds(ctx context.Context, topics []*broker.Topic, no
 		f.bytes = bytes
 		f.cursor = found
 		f.fault = err
-		s.feeds[t.Meta.Name] = f
-		s.opened = append(s.opened, f)
+		s.opened = append(s.opened, s.putFeed(f))
 	}
 	return nil
 }
@@ -193,14 +200,14 @@ func (s *Subscription) openFeeds(ctx context.Context, topics []*broker.Topic, no
 func (s *Subscription) Start(confirm func()) {
 	svc := s.client.svc
 	svc.watchers.add(s)
-	if s.topicSub != nil {
-		for _, t := range s.matching() { // topics created in the meantime
-			s.addTopic(t)
-		}
-	}
 	if s.liveSub != nil {
 		s.filterLive()
 		svc.opt.Router.Add(s.liveSub)
+	}
+	if s.mayMatch {
+		for _, t := range s.matching() { // topics created in the meantime
+			s.addTopic(t)
+		}
 	}
 	confirm()
 	for _, f := range s.opened {
@@ -225,7 +232,7 @@ func (s *Subscription) Start(confirm func()) {
 func (s *Subscription) matching() (found []*broker.Topic) {
 	b := s.client.broker
 	wild := address.HasWildcard(s.name)
-	if s.topicSub == nil && s.ask.IsBare() {
+	if !s.mayMatch && s.ask.IsBare() {
 		return nil
 	}
 	if !wild {
@@ -272,7 +279,7 @@ func (s *Subscription) reads(t *broker.Topic) bool {
 
 // Expect starts the feed of a topic now, if the subscription reads it and has not noticed it yet.
 func (s *Subscription) Expect(topic string) {
-	if s.topicSub != nil && s.ask.Queue == "" && address.Match(s.name, topic) {
+	if s.mayMatch && s.ask.Queue == "" && address.Match(s.name, topic) {
 		if t := s.client.broker.Topics().Lookup([]byte(topic)); t != nil {
 			s.addTopic(t)
 		}
@@ -319,10 +326,13 @@ func (s *Subscription) startNew(f, previous *feed) {
 	s.start(s.putFeed(f), previous)
 }
 
-// putFeed makes a feed the newest of its topic, and returns it. The caller holds reviewing.
+// putFeed makes a feed the newest of its topic, and returns it. After Start, the caller holds reviewing.
 func (s *Subscription) putFeed(f *feed) *feed {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.feeds == nil {
+		s.feeds = make(map[string]*feed)
+	}
 	s.feeds[f.topic.Meta.Name] = f
 	return f
 }
@@ -334,7 +344,7 @@ func (s *Subscription) Drain(ctx context.Context, published func() bool) {
 	if s.liveSub != nil {
 		s.client.svc.opt.Router.Remove(s.liveSub)
 	}
-	if s.topicSub == nil || s.ask.Queue != "" || !published() {
+	if !s.mayMatch || s.ask.Queue != "" || !published() {
 		return
 	}
 	for _, t := range s.matching() { // a topic that was just created may have no feed yet

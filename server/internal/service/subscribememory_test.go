@@ -33,7 +33,7 @@ func TestSubscriptionsStayWithinTheBudget(t *testing.T) {
 		lo, hi int
 	}{
 		"inboxes":         {"_INBOX.a.%d", 2500, 3500},
-		"many tokens":     {"_INBOX.%d" + strings.Repeat(".a", 500), 10, 15},
+		"many tokens":     {"_INBOX.%d" + strings.Repeat(".a", 500), 30, 36},
 		"many partitions": {"wide", 80, 96},
 		"one partition":   {"wide/0", 250, 350},
 	} {

@@ -14,18 +14,12 @@ import (
 
 // watchers are the subscriptions that new topics may match.
 type watchers struct {
-	byName *live.Router // finds them by the name of a topic
+	byName *live.Router // finds them by the name of a topic, unless the router of live subjects does
 
 	mu         sync.Mutex
 	positioned map[*Subscription]struct{}  // with a partition or a position: they also read recorded subjects; or with an empty token
 	started    access.Index[*Subscription] // all, for changes of the rules
 }
-
-// watcher is a subscription as an entry of watchers.byName, to which no message is published.
-type watcher Subscription
-
-// Deliver implements live.Subscriber.
-func (*watcher) Deliver(*live.Message) bool { return false }
 
 func (w *watchers) add(s *Subscription) {
 	if s.topicSub != nil {
@@ -91,7 +85,9 @@ func (s *Service) watchTopics(ctx context.Context) {
 			s.watchers.reportSubjects(t)
 		}
 		if !address.IsLive(name, s.opt.LiveSubjects) {
-			s.watchers.byName.Visit(name, func(to live.Subscriber) { (*Subscription)(to.(*watcher)).addTopic(t) })
+			for _, owner := range append(s.watchers.byName.Owners(name), s.opt.Router.Owners(name)...) {
+				owner.(*Subscription).addTopic(t)
+			}
 		}
 	}
 	for seen, first := uint64(0), true; ; first = false {
