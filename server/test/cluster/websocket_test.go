@@ -37,6 +37,20 @@ func (p webSocketPort) Connect() (net.Conn, error) {
 
 func (p webSocketPort) Line() *harness.Line { return harness.Dial(p.t, p) }
 
+func TestWebSocketGetsItsGreetingWithoutAPause(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{Alone: true, WebSocket: true})
+		conn, err := webSocketPort{t: t, broker: c.Brokers[0], host: "localhost"}.Connect()
+		scenario.Must(t, err)
+		defer conn.Close()
+		begin := time.Now()
+		_, err = conn.Read(make([]byte, 4<<10))
+		if took := time.Since(begin); err != nil || took >= time.Millisecond {
+			t.Errorf("the greeting took %v of fake time; %v", took, err)
+		}
+	})
+}
+
 func TestWebSocketChecksOriginAndHost(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		const config = "websocket: {origins: [https://Shop.example/]}\n"

@@ -22,7 +22,7 @@ const (
 
 const (
 	// greetingDelay is how long the server waits for clients that send before they receive INFO. Browsers and curl do
-	// so, and they show the server's error only if no INFO precedes it. All other clients get INFO after this delay.
+	// so, and they show the server's error only if no INFO precedes it. Other clients of this port get INFO after this delay.
 	greetingDelay = 2 * time.Millisecond
 	// firstLineTime is how long the server waits for the rest of a first line that the client has begun. Then it sends
 	// INFO.
@@ -32,6 +32,19 @@ const (
 // greet sends INFO. If the client begins with an HTTP request, greet sends no INFO but returns an error that ends the
 // connection.
 func (c *conn) greet() error {
+	mayBeHTTP := c.webSocket() == nil && !c.fromBroker // the others have completed a handshake
+	if mayBeHTTP {
+		if err := c.refuseHTTP(); err != nil {
+			return err
+		}
+	}
+	c.readUntil(time.Time{})
+	c.box.Send(c.appendInfo)
+	return nil
+}
+
+// refuseHTTP waits for a client that sends first, and returns an error if that sends an HTTP request.
+func (c *conn) refuseHTTP() error {
 	start, patience := time.Now(), greetingDelay
 	for {
 		_ = c.nc.SetReadDeadline(start.Add(patience))
@@ -43,13 +56,10 @@ func (c *conn) greet() error {
 			return fatal
 		}
 		if err != nil || fatal != nil || !c.parser.OpenLine() || c.parser.Buffered() > loginBytesMax {
-			break
+			return nil
 		}
 		patience = firstLineTime
 	}
-	c.readUntil(time.Time{})
-	c.box.Send(c.appendInfo)
-	return nil
 }
 
 func (c *conn) appendInfo(dst []byte) []byte { return c.appendInfoOf(dst, greeting) }
