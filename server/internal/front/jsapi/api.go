@@ -106,7 +106,7 @@ func (s *API) Handle(ctx context.Context, r *Request) {
 	if answer.Error != nil {
 		s.errors.Add(1)
 	}
-	text, err := json.Marshal(answer)
+	text, err := answer.encode()
 	if err != nil {
 		s.log.Error("an answer of the JetStream API cannot be written", "subject", r.Subject, "err", err)
 		return
@@ -141,8 +141,8 @@ type answer struct {
 	Body  any // a struct
 }
 
-// MarshalJSON puts the fields of Body beside the type.
-func (a *answer) MarshalJSON() ([]byte, error) {
+// encode returns JSON with the fields of Body beside the type. As a MarshalJSON method, its result would be parsed again.
+func (a *answer) encode() ([]byte, error) {
 	head := struct {
 		Type  string         `json:"type"`
 		Error *streams.Fault `json:"error,omitempty"`

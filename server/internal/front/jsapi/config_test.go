@@ -1,7 +1,6 @@
 package jsapi
 
 import (
-	"encoding/json"
 	"strings"
 	"testing"
 
@@ -66,7 +65,7 @@ func TestAnswerCombinesTypeAndBody(t *testing.T) {
 		`{"type":"io.nats.jetstream.api.v1.x_response","error":{"code":404,"err_code":10059,"description":"stream not found"}}`: {kind: "x",
 			Error: streams.ErrNoStream, Body: success{true}},
 	} {
-		if got, err := json.Marshal(&a); err != nil || string(got) != want {
+		if got, err := a.encode(); err != nil || string(got) != want {
 			t.Errorf("got  %s, %v\nwant %s", got, err, want)
 		}
 	}

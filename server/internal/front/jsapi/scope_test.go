@@ -1,7 +1,6 @@
 package jsapi
 
 import (
-	"encoding/json"
 	"testing"
 )
 
@@ -40,7 +39,7 @@ func TestScopeOfCreationOverlapsOnlyMessagesThatMayConcernTheStream(t *testing.T
 
 func TestIsCreationAnswerRecognisesOnlyThatType(t *testing.T) {
 	for group, h := range handlers {
-		text, err := json.Marshal(&answer{kind: h.kind, Body: success{true}})
+		text, err := (&answer{kind: h.kind, Body: success{true}}).encode()
 		if err != nil || IsCreationAnswer(text) != (group == "STREAM.CREATE") {
 			t.Errorf("%s: %s, %v", group, text, err)
 		}
