@@ -2,7 +2,6 @@ package monitor
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strconv"
 
@@ -51,9 +50,7 @@ func (out samples) activity(a answer.Activity, brokers []answer.ClusterBroker) {
 		byTopic[r.Topic] = max(byTopic[r.Topic], r.Lag)
 		byFollower[r.Broker] += r.Lag
 	}
-	names := slices.SortedFunc(maps.Keys(a.Topics), func(x, y string) int {
-		return cmp.Or(cmp.Compare(a.Topics[y].WrittenBytes, a.Topics[x].WrittenBytes), cmp.Compare(a.Topics[y].Bytes, a.Topics[x].Bytes), cmp.Compare(x, y))
-	})
+	names := busiestFirst(a.Topics)
 	out.gauge(topicsLeftOut, float64(max(0, len(names)-topicsMax)))
 	for _, name := range names[:min(len(names), topicsMax)] {
 		t := a.Topics[name]
@@ -84,4 +81,23 @@ func (out samples) activity(a answer.Activity, brokers []answer.ClusterBroker) {
 			}
 		}
 	}
+}
+
+// busiestFirst returns the names of topics, ordered by the written bytes and then by the stored bytes.
+func busiestFirst(topics map[string]answer.TopicActivity) (names []string) {
+	type ranked struct {
+		name            string
+		written, stored int64
+	}
+	all := make([]ranked, 0, len(topics))
+	for name, t := range topics {
+		all = append(all, ranked{name, t.WrittenBytes, t.Bytes})
+	}
+	slices.SortFunc(all, func(a, b ranked) int {
+		return cmp.Or(cmp.Compare(b.written, a.written), cmp.Compare(b.stored, a.stored), cmp.Compare(a.name, b.name))
+	})
+	for _, t := range all {
+		names = append(names, t.name)
+	}
+	return names
 }
