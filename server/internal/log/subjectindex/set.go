@@ -112,8 +112,12 @@ func (s *Set) Follow(list func() []Topic) {
 // removeOthers removes the files of topics that do not exist any more, or do not record subjects.
 func (s *Set) removeOthers(topics []Topic) {
 	entries, _ := s.fs.ReadDir(s.dir) // an error will be reported when an index writes its files
+	exists := make(map[string]bool, len(topics))
+	for _, t := range topics {
+		exists[t.ID] = true
+	}
 	for _, e := range entries {
-		if !slices.ContainsFunc(topics, func(t Topic) bool { return t.ID == e.Name() }) {
+		if !exists[e.Name()] {
 			_ = s.fs.RemoveAll(filepath.Join(s.dir, e.Name()))
 		}
 	}
