@@ -83,16 +83,13 @@ func (lt *logTracker) secondsWaited(ctx context.Context, p *commitlog.Partition,
 		age, _ := lt.seenOf(p).bound(at, *reply.Age, now)
 		return age.Seconds()
 	}
-	from := cursor.New(p, at)
-	from.Meter()
-	var r record.Record
-	off, ok, err := from.Record(ctx, p.ReadBound(), &r)
-	from.Release()
-	if !ok || err != nil {
+	oldest, ok := lt.timestamps.From(ctx, new(cursor.Peeker), p, at)
+	if !ok {
 		return answer.Unknown
 	}
+	off := oldest.Offset
 	seen := lt.seenOf(p)
-	age, isBounded := seen.bound(off, max(now.Sub(time.UnixMilli(r.Timestamp)), 0), now)
+	age, isBounded := seen.bound(off, max(now.Sub(time.UnixMilli(oldest.MS)), 0), now)
 	if isBounded {
 		return age.Seconds()
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/statelog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 )
 
 // logTracker refreshes the logs that groups read, and records how they grow. It is safe for concurrent use.
@@ -26,6 +27,8 @@ type logTracker struct {
 	broker   *broker.Broker
 	stateLog *statelog.Log
 	seen     sync.Map // a *seenLog for the name of each partition that refreshLog has seen
+
+	timestamps cursor.Timestamps // of the oldest records that groups have not processed
 }
 
 const (

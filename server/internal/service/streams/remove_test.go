@@ -169,7 +169,7 @@ func TestStateRemembersTheTimesOfItsFirstAndLastMessage(t *testing.T) {
 		for range 2 {
 			info, fault := f.s.describe(t.Context(), f.topic())
 			f.must(fault)
-			expect(t, name, []int{info.State.FirstTime.Second(), info.State.LastTime.Second(), len(f.s.role.tallies.times)}, []int{first, last, remembered})
+			expect(t, name, []int{info.State.FirstTime.Second(), info.State.LastTime.Second(), f.s.role.tallies.times.Len()}, []int{first, last, remembered})
 		}
 	}
 	check("at first", 1, 3, 2)

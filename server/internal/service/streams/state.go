@@ -4,7 +4,6 @@ import (
 	"context"
 	"sync"
 	"time"
-	"weak"
 
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -112,14 +111,7 @@ type tallies struct {
 	mu sync.Mutex
 	of map[string]tally // by topic id and address
 
-	times map[recordID]time.Time // results of timeAt, which reads a whole batch and may have to download it
-}
-
-// recordID identifies a record. After a truncation, another record can have its offset.
-type recordID struct {
-	partition   weak.Pointer[commitlog.Partition] // reopening a partition resets its number of truncations
-	truncations uint64
-	offset      record.Offset
+	times cursor.Timestamps
 }
 
 type tally struct {
@@ -163,30 +155,11 @@ func (all *tallies) count(ctx context.Context, t *broker.Topic, p *extent) (byte
 
 // timeAt returns the timestamp of the first record from an offset on, or the zero time if it cannot be read.
 func (all *tallies) timeAt(ctx context.Context, peeker *cursor.Peeker, p *commitlog.Partition, off record.Offset) time.Time {
-	id := recordID{weak.Make(p), p.Truncations(), off}
-	all.mu.Lock()
-	at, known := all.times[id]
-	all.mu.Unlock()
-	if known {
-		return at
-	}
-	from := cursor.New(p, off)
-	from.Meter()
-	defer from.Release()
-	var r record.Record
-	if ok, err := peeker.Peek(ctx, &from, &r); !ok || err != nil {
+	stamp, ok := all.times.From(ctx, peeker, p, off)
+	if !ok {
 		return time.Time{}
 	}
-	isLasting := from.Offset() == off+1 && !p.MayHaveGaps(off)
-	if isLasting || from.Offset() <= p.Tiering().EvictedBelow() {
-		all.mu.Lock()
-		defer all.mu.Unlock()
-		if all.times == nil || len(all.times) >= talliesMax {
-			all.times = make(map[recordID]time.Time)
-		}
-		all.times[id] = timeOf(r.Timestamp)
-	}
-	return timeOf(r.Timestamp)
+	return timeOf(stamp.MS)
 }
 
 // deletedMax limits the sequences that Deleted lists.
