@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/admin/request"
@@ -128,9 +127,9 @@ func (l LeaderHandle) Producers(ctx context.Context) ([]commitlog.Producer, *err
 
 // Refresh makes the high watermark include everything that was acknowledged before the call.
 func (l LeaderHandle) Refresh(ctx context.Context) *errcode.Error {
-	ctx, cancel := context.WithTimeout(ctx, refreshTime)
-	defer cancel()
-	if l.log.RefreshLeader(ctx) != nil { // a leader that its followers do not confirm
+	limited := &commitlog.Deadline{Parent: ctx, Limit: refreshTime}
+	defer limited.Cancel()
+	if l.log.RefreshLeader(limited) != nil { // a leader that its followers do not confirm
 		return errNotLeader(At{Topic: l.topic.Meta.Name, Partition: l.log.Name.ID})
 	}
 	if down := l.log.Log().Stats().Down; down != nil {
@@ -186,11 +185,12 @@ func (l LeaderHandle) FirstSince(ctx context.Context, ms int64, end record.Offse
 	return cursor.FirstSince(ctx, l.log, ms, end)
 }
 
-// Youngest works like FirstSince for the largest time in the log.
+// Youngest works like FirstSince for the largest time in the log. It tries the index's bound first, and bisects the
+// earlier times only if no record has that time.
 func (l LeaderHandle) Youngest(ctx context.Context, end record.Offset) (off record.Offset, ms int64, err *errcode.Error) {
-	off, ms, err = l.FirstSince(ctx, 0, end)
-	for most := int64(math.MaxInt64); err == nil && off >= 0 && ms < most; {
-		middle := most - (most-ms)/2
+	off, ms = -1, -1
+	most := cursor.TimeBound(ctx, l.log, end)
+	for middle := most; err == nil && ms < most; middle = most - (most-ms)/2 {
 		at, found, fault := l.FirstSince(ctx, middle, end)
 		err = fault
 		if at >= 0 {

@@ -3,6 +3,7 @@ package service
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/admin/request"
@@ -36,4 +37,19 @@ func TestYoungestFindsTheLargestTimestampBelowTheEnd(t *testing.T) {
 		expect(t, fmt.Sprint("below ", end), outcomeOf(fmt.Sprint(off, ms), err), want)
 	}
 	expect(t, "epoch of the first record", l.EpochOf(t.Context(), 0), l.Epoch)
+}
+
+func TestYoungestSkipsDeletedRecordsThatTheIndexStillCounts(t *testing.T) {
+	f := withTopics(t, "t retention.time=-1")
+	for _, ms := range []int64{math.MaxInt64, 900, 7, 800, 800, 3} {
+		f.must(f.produce(f.local, request.Produce{Topic: []byte("t"), Batches: batchOf(&record.Record{Timestamp: ms}), Plan: -1}))
+	}
+	l := f.lead("t")
+	for start, want := range []string{fmt.Sprint("0 ", int64(math.MaxInt64)), "1 900", "3 800", "3 800", "4 800", "5 3", "-1 -1"} {
+		if _, err := l.log.Trim(t.Context(), record.Offset(start)); err != nil {
+			t.Fatal(err)
+		}
+		off, ms, err := l.Youngest(t.Context(), l.End(false))
+		expect(t, fmt.Sprint("from ", start), outcomeOf(fmt.Sprint(off, ms), err), want)
+	}
 }

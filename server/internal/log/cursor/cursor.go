@@ -11,6 +11,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"sort"
 
 	"github.com/trunkline-mq/trunkline/internal/system/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -474,6 +476,16 @@ func FirstSince(ctx context.Context, p *commitlog.Partition, ms int64, end recor
 // FirstStoredSince is FirstSince with the aborted and undecided records.
 func FirstStoredSince(ctx context.Context, p *commitlog.Partition, ms int64, end record.Offset) (record.Offset, int64, *errcode.Error) {
 	return firstSince(ctx, WithRemoved(p, 0), ms, end)
+}
+
+// TimeBound returns a timestamp that no record below end exceeds. It uses only the index of the log, so the record with that
+// timestamp may be removed or aborted, or lie after end.
+func TimeBound(ctx context.Context, p *commitlog.Partition, end record.Offset) (ms int64) {
+	if p.IsTiered() { // each step could wait for the object storage, and the index reports no errors
+		return math.MaxInt64
+	}
+	log := p.Log()
+	return int64(sort.Search(math.MaxInt64, func(ms int) bool { return log.FirstSince(ctx, int64(ms)+1) >= end }))
 }
 
 // firstSince searches from the offset of an unused cursor on.
