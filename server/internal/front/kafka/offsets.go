@@ -2,10 +2,11 @@ package kafka
 
 import (
 	"context"
+	"sync"
+	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -38,8 +39,7 @@ func (c *conn) listOffsets(ctx context.Context, r *kmsg.ListOffsetsRequest) kmsg
 		}
 	}
 	ctx = service.WithSharedWait(ctx)
-	var lookups errgroup.Group
-	lookups.SetLimit(lookupsAtOnce)
+	var lookups []func()
 	for i, t := range r.Topics {
 		res.Topics[i] = kmsg.ListOffsetsResponseTopic{Topic: t.Topic, Partitions: make([]kmsg.ListOffsetsResponseTopicPartition, len(t.Partitions))}
 		for j, p := range t.Partitions {
@@ -51,15 +51,29 @@ func (c *conn) listOffsets(ctx context.Context, r *kmsg.ListOffsetsRequest) kmsg
 				out.ErrorCode = kerr.UnsupportedVersion.Code
 			default:
 				at.Epoch = record.Epoch(p.CurrentLeaderEpoch)
-				lookups.Go(func() error {
-					c.guard(func() { out.ErrorCode = readCode(c.findOffset(ctx, at, p.Timestamp, r.IsolationLevel, out)) })
-					return nil
-				})
+				lookups = append(lookups, func() { out.ErrorCode = readCode(c.findOffset(ctx, at, p.Timestamp, r.IsolationLevel, out)) })
 			}
 		}
 	}
-	_ = lookups.Wait()
+	inParallel(len(lookups), lookupsAtOnce, func(i int) { c.guard(lookups[i]) })
 	return res
+}
+
+// inParallel calls f(0) to f(n-1), at most limit at a time. The caller is one of the workers, and each worker makes many
+// calls, because starting a goroutine costs more than a call that does not wait.
+func inParallel(n, limit int, f func(i int)) {
+	var taken atomic.Int64
+	work := func() {
+		for i := int(taken.Add(1)) - 1; i < n; i = int(taken.Add(1)) - 1 {
+			f(i)
+		}
+	}
+	var workers sync.WaitGroup
+	for range min(n, limit) - 1 {
+		workers.Go(work)
+	}
+	work()
+	workers.Wait()
 }
 
 func (c *conn) findOffset(ctx context.Context, at service.At, ms int64, isolation int8, out *kmsg.ListOffsetsResponseTopicPartition) *errcode.Error {
