@@ -79,11 +79,26 @@ type StoredReplica struct {
 	Bytes     int64
 }
 
+// namedTopics returns the served topics with these names, each once and in no particular order. With nil it returns all.
+func (c *Caller) namedTopics(names []string) (found []*broker.Topic) {
+	if names == nil {
+		return c.broker.Topics().All()
+	}
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		if t := c.broker.Topics().Lookup([]byte(name)); t != nil {
+			found = append(found, t)
+		}
+	}
+	return found
+}
+
 // describeLogDir returns this broker's replicas of the topics that the client may describe, ordered by topic and partition.
-func (a clusterAdmin) describeLogDir(_ context.Context, _ DescribeLogDir) (LogDir, *errcode.Error) {
+func (a clusterAdmin) describeLogDir(_ context.Context, r DescribeLogDir) (LogDir, *errcode.Error) {
 	d := LogDir{Path: a.logDir()}
 	d.Free, d.Size = a.broker.Data().Disk()
-	for _, t := range a.visibleTopics() {
+	topics := slices.DeleteFunc(a.namedTopics(r.Topics), func(t *broker.Topic) bool { return !a.May(Describe, Topic(t.Meta.Name)) })
+	slices.SortFunc(topics, compareNames)
+	for _, t := range topics {
 		for id := range partition.ID(t.Meta.Partitions) {
 			if slices.Contains(a.svc.placementOf(t, id).Replicas, a.svc.BrokerID()) {
 				d.Replicas = append(d.Replicas, StoredReplica{t.Meta.Name, id, t.StoredBytes(int(id))})

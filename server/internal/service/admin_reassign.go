@@ -33,8 +33,8 @@ type Reassignment struct {
 type Refusals map[partition.ID]*errcode.Error
 
 // listReassignments returns the pending moves, ordered by topic and partition.
-func (a topicAdmin) listReassignments(_ context.Context, _ ListReassignments) (all []Reassignment, _ *errcode.Error) {
-	for _, t := range slices.SortedFunc(slices.Values(a.broker.Topics().All()), compareNames) {
+func (a topicAdmin) listReassignments(_ context.Context, r ListReassignments) (all []Reassignment, _ *errcode.Error) {
+	for _, t := range a.namedTopics(r.Topics) {
 		for id := range partition.ID(t.Meta.Partitions) {
 			if assigned, _ := t.Assignment(int(id)); assigned.Target != nil {
 				removing := withoutBrokers(assigned.Replicas, assigned.Target)
@@ -45,6 +45,7 @@ func (a topicAdmin) listReassignments(_ context.Context, _ ListReassignments) (a
 			}
 		}
 	}
+	slices.SortStableFunc(all, func(x, y Reassignment) int { return strings.Compare(x.Topic, y.Topic) })
 	return all, nil
 }
 

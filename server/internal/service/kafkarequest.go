@@ -60,6 +60,7 @@ type (
 	// DescribeLogDir asks for this broker's replicas.
 	DescribeLogDir struct {
 		request.Returns[LogDir]
+		Topics []string // nil: all
 	}
 	// CheckLogDir succeeds if this broker stores a partition in a directory, or will do so after a pending move.
 	CheckLogDir struct {
@@ -96,6 +97,7 @@ type (
 	// ListReassignments asks for the partitions that move.
 	ListReassignments struct {
 		request.Returns[[]Reassignment]
+		Topics []string // nil: all
 	}
 	// Reassign starts, redirects and cancels moves of a topic's partitions. The answer has those that were refused.
 	Reassign struct {

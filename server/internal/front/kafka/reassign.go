@@ -14,7 +14,8 @@ import (
 )
 
 func (c *conn) listReassignments(ctx context.Context, r *kmsg.ListPartitionReassignmentsRequest) kmsg.Response {
-	moves, err := service.Do(ctx, c.client, service.ListReassignments{})
+	names := askedNames(r.Topics, func(t kmsg.ListPartitionReassignmentsRequestTopic) string { return t.Topic })
+	moves, err := service.Do(ctx, c.client, service.ListReassignments{Topics: names})
 	res := &kmsg.ListPartitionReassignmentsResponse{ErrorCode: code(ofCluster(err)), ErrorMessage: message(err)}
 	asked := make(map[service.At]bool)
 	for _, t := range r.Topics {

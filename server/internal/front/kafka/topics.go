@@ -276,9 +276,22 @@ func (c *conn) deleteRecords(ctx context.Context, r *kmsg.DeleteRecordsRequest) 
 	return res
 }
 
+// askedNames returns the names of a request's topics. It returns nil only for a null list, which stands for all topics.
+func askedNames[T any](topics []T, nameOf func(T) string) []string {
+	if topics == nil {
+		return nil
+	}
+	names := make([]string, len(topics))
+	for i, t := range topics {
+		names[i] = nameOf(t)
+	}
+	return names
+}
+
 func (c *conn) describeLogDirs(ctx context.Context, r *kmsg.DescribeLogDirsRequest) kmsg.Response {
 	res := kmsg.NewPtrDescribeLogDirsResponse()
-	d, err := service.Do(ctx, c.client, service.DescribeLogDir{})
+	names := askedNames(r.Topics, func(t kmsg.DescribeLogDirsRequestTopic) string { return t.Topic })
+	d, err := service.Do(ctx, c.client, service.DescribeLogDir{Topics: names})
 	res.ErrorCode = code(ofCluster(err))
 	if err != nil {
 		return res
