@@ -147,12 +147,14 @@ type KafkaGroup struct {
 }
 
 // ListKafka describes all groups without their members. It reads no log.
-func (c *Coordinator) ListKafka(ctx context.Context) (all []KafkaGroup, _ *errcode.Error) {
+func (c *Coordinator) ListKafka(ctx context.Context) ([]KafkaGroup, *errcode.Error) {
 	if err := c.Wait(ctx); err != nil {
 		return nil, err
 	}
-	for _, g := range c.groups.listed() {
-		all = append(all, g.describeKafka(false))
+	groups := c.groups.listed()
+	all := make([]KafkaGroup, len(groups))
+	for i, g := range groups {
+		all[i] = g.describeKafka(false)
 	}
 	return all, nil
 }
@@ -183,7 +185,7 @@ func (g *Group) describeKafka(withMembers bool) KafkaGroup {
 		d.Type = classicgroup.Consumer
 		d.ConsumerState = g.native.consumerStateLocked()
 	}
-	if g.checkShareLocked() == nil {
+	if g.sharesRecords() && g.checkShareLocked() == nil { // the first check saves building an error for most groups
 		d.ShareState = g.shareStateLocked()
 		d.IsQueue = !g.isForShareConsumersLocked()
 	}

@@ -27,6 +27,7 @@ func (c *conn) listGroups(ctx context.Context, r *kmsg.ListGroupsRequest) kmsg.R
 	if res.ErrorCode == kerr.NotCoordinator.Code { // clients repeat this request only after the other codes
 		res.ErrorCode = kerr.CoordinatorLoadInProgress.Code
 	}
+	res.Groups = make([]kmsg.ListGroupsResponseGroup, 0, len(all))
 	for _, g := range all {
 		one := kmsg.ListGroupsResponseGroup{Group: group.ToKafka(g.Name), ProtocolType: g.Type, GroupState: string(g.State), GroupType: classicType}
 		if g.ConsumerState != "" {
