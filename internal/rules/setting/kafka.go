@@ -37,11 +37,13 @@ type KafkaConfig struct {
 }
 
 // KafkaConfigs returns all configurations of the topic, ordered by name. One that differs from its default counts as set.
-func (t *Topic) KafkaConfigs(p Preset) (all []KafkaConfig) {
+func (t *Topic) KafkaConfigs(p Preset) []KafkaConfig {
 	set := t.kafkaSet(p)
+	defaultOf := t.kafkaDefaults(p)
+	all := make([]KafkaConfig, 0, len(kafkaKeys))
 	for i := range kafkaKeys {
 		k := &kafkaKeys[i]
-		c := KafkaConfig{Name: k.name, Default: k.defaultFor(t, p), BrokerName: k.broker, Setting: k.setting, Type: k.kind}
+		c := KafkaConfig{Name: k.name, Default: defaultOf(k), BrokerName: k.broker, Setting: k.setting, Type: k.kind}
 		if k.limitsTime() {
 			c.Setting = "kafka"
 		}
@@ -92,23 +94,37 @@ func isClamped(given, applied int64) bool {
 	return given != applied && given >= 0 && given < timeMax.Milliseconds() && !isUsualBatch
 }
 
-func (k *kafkaKey) defaultFor(t *Topic, p Preset) string {
-	if k.setting == "" {
-		return k.initial
+func (k *kafkaKey) defaultFor(t *Topic, p Preset) string { return t.kafkaDefaults(p)(k) }
+
+// kafkaDefaults works like defaultFor for many keys, which share the built-in defaults.
+func (t *Topic) kafkaDefaults(p Preset) func(*kafkaKey) string {
+	builtIn := t.defaultsWith(p, "")
+	return func(k *kafkaKey) string {
+		if k.setting == "" {
+			return k.initial
+		}
+		if _, isSet := p[k.setting]; isSet {
+			return k.get(t.defaultsWith(p, k.setting))
+		}
+		return k.get(builtIn)
 	}
+}
+
+// defaultsWith returns the built-in defaults for a topic with the replicas and the tier of t, and one setting of the preset.
+func (t *Topic) defaultsWith(p Preset, setting string) *Topic {
 	d := Defaults()
 	if t.Tier.IsOn {
 		d.SegmentTime = tieredSegmentTime
 	}
-	if value, isSet := p[k.setting]; isSet {
-		_ = d.Set(k.setting, value) // the configuration has checked it
+	if value, isSet := p[setting]; isSet {
+		_ = d.Set(setting, value) // the configuration has checked it
 	}
 	d.Replicas = t.Replicas
 	d.MinInSync = p.MinInSync(t.Replicas)
 	if t.MinInSync != 0 {
 		d.CompleteInSync()
 	}
-	return k.get(&d)
+	return &d
 }
 
 // applies reports whether the key has an effect on the topic. Kafka keeps the retention of a compacted topic for later.
@@ -138,9 +154,10 @@ func (t *Topic) kafkaStored() map[string]string {
 // kafkaSet returns the configurations that were set, under Kafka's names or as settings.
 func (t *Topic) kafkaSet(p Preset) map[string]string {
 	all := t.kafkaStored()
+	defaultOf := t.kafkaDefaults(p)
 	for i := range kafkaKeys {
 		k := &kafkaKeys[i]
-		if _, stored := all[k.name]; !stored && k.applies(t) && k.get(t) != k.defaultFor(t, p) {
+		if _, stored := all[k.name]; !stored && k.applies(t) && k.get(t) != defaultOf(k) {
 			all[k.name] = k.get(t)
 		}
 	}

@@ -101,7 +101,7 @@ var rules = []rule{
 	{"message.bytes", readMessageBytes, func(t *Topic) any { return t.MessageBytes }},
 	{"timestamps", readTimestamps, func(t *Topic) any { return t.timestamps() }},
 	{"subjects", readSubjects, func(t *Topic) any { return t.Subjects }},
-	{"duplicate.window", readDuplicateWindow, func(t *Topic) any { return windowText(t.DuplicateWindow) }},
+	{"duplicate.window", readDuplicateWindow, func(t *Topic) any { return t.DuplicateWindowText() }},
 	{"replicas", func(t *Topic, v string) bool { return readCount(&t.Replicas, v) }, func(t *Topic) any { return max(t.Replicas, 1) }},
 	{"min.insync", func(t *Topic, v string) bool { return readCount(&t.MinInSync, v) }, func(t *Topic) any { return t.InSyncMin() }},
 	{"cleanup", readCleanup, func(t *Topic) any { return cleanupNames[t.Cleanup] }},
@@ -190,6 +190,9 @@ func (t *Topic) Text() map[string]string {
 	}
 	return texts
 }
+
+// DuplicateWindowText returns the setting duplicate.window as Text has it.
+func (t *Topic) DuplicateWindowText() string { return windowText(t.DuplicateWindow) }
 
 // Parse parses the result of Text. Missing settings get their defaults, except duplicate.window: it is missing for topics
 // that are older than the setting, and they continue to store every record.

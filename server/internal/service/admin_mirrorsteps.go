@@ -124,6 +124,6 @@ func configsForMirrors(t *broker.Topic) []setting.KafkaConfig {
 		{Name: mirroring.ConfigUpdated, Value: strconv.FormatBool(len(t.Meta.Stream) > 0 && !isStream), Type: setting.KafkaBoolean},
 		{Name: mirroring.ConfigPartitioner, Value: t.Meta.Plan.By(), Type: setting.KafkaString},
 		{Name: mirroring.ConfigSubjects, Value: t.Set.Subjects, Type: setting.KafkaList},
-		{Name: mirroring.ConfigWindow, Value: t.Set.Text()["duplicate.window"], Type: setting.KafkaString},
+		{Name: mirroring.ConfigWindow, Value: t.Set.DuplicateWindowText(), Type: setting.KafkaString},
 	}
 }
