@@ -77,7 +77,7 @@ func (c *courier) pushLocked(size int, isProbe bool) bool {
 		return true
 	}
 	c.pauseLocked(nil)
-	p.beatAt = c.now.Add(time.Duration(c.cfg.Heartbeat))
+	p.beatAt = c.nextBeatLocked(c.now)
 	if p.unread += size; c.cfg.FlowControl && p.unread >= flowWindow/2 && !p.asked {
 		c.askLocked()
 	}
@@ -120,6 +120,20 @@ func (c *courier) watchLocked() {
 	}
 }
 
+// beatGrid is the spacing of heartbeats whose period is a second or more. Those of many consumers then share a wake-up, and
+// a write to their connection.
+const beatGrid = 50 * time.Millisecond
+
+// nextBeatLocked returns when a heartbeat is due after a message. It may be early by beatGrid, but is never late.
+func (c *courier) nextBeatLocked(sent time.Time) time.Time {
+	period := time.Duration(c.cfg.Heartbeat)
+	due := sent.Add(period)
+	if period < time.Second {
+		return due
+	}
+	return due.Add(due.Truncate(beatGrid).Sub(due)) // the result of Truncate would follow changes of the wall clock
+}
+
 // pushDeadlineLocked returns when tickPushLocked has something to do without an event, or the zero time.
 func (c *courier) pushDeadlineLocked(now time.Time) time.Time {
 	switch p := &c.push; {
@@ -141,7 +155,7 @@ func (c *courier) tickPushLocked(now time.Time) {
 		return
 	}
 	if bound && !p.bound {
-		p.bound, p.unread, p.asked, p.beatAt = true, 0, false, now.Add(time.Duration(c.cfg.Heartbeat))
+		p.bound, p.unread, p.asked, p.beatAt = true, 0, false, c.nextBeatLocked(now)
 		c.member.Progress(0)
 	}
 	p.bound = bound
@@ -151,7 +165,7 @@ func (c *courier) tickPushLocked(now time.Time) {
 			header = fmt.Appendf(header[:len(header)-len("\r\n")], "Nats-Consumer-Stalled: %s\r\n\r\n", c.flowSubject())
 		}
 		c.service.reply(c.cfg.DeliverSubject, header, nil)
-		p.beatAt = now.Add(time.Duration(c.cfg.Heartbeat))
+		p.beatAt = c.nextBeatLocked(now)
 	}
 }
 

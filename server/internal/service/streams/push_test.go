@@ -2,6 +2,7 @@ package streams
 
 import (
 	"testing"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 )
@@ -14,6 +15,15 @@ func TestPushSendsOnlyToItsOwnSubscribers(t *testing.T) {
 		c, _ := f.courier(fields)
 		c.push.bound = true
 		expect(t, fields, c.pushLocked(1, false), want)
+	}
+}
+
+func TestHeartbeatsWithLongPeriodsShareTheirTimes(t *testing.T) {
+	sent := time.UnixMilli(70)
+	for period, want := range map[time.Duration]int64{100 * time.Millisecond: 170, 5 * time.Second: 5050} {
+		var c courier
+		c.cfg.Heartbeat = int64(period)
+		expect(t, period.String(), c.nextBeatLocked(sent).UnixMilli(), want)
 	}
 }
 
