@@ -113,14 +113,7 @@ func (r *Runner) TryGo(attempt func()) bool {
 // Run calls check every 250 ms until ctx ends. It returns when all attempts have ended.
 func (r *Runner) Run(ctx context.Context, check func(now time.Time)) {
 	defer r.work.Wait()
-	t := time.NewTicker(checkInterval)
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case now := <-t.C:
-			check(now)
-		}
+	for backoff.AwaitTick(ctx, checkInterval) {
+		check(time.Now())
 	}
 }

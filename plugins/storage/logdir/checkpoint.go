@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/internal/system/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -174,13 +175,13 @@ func (j *sharedJournal) retire(l journaledLog) {
 
 // run creates, empties and removes the journal until ctx ends.
 func (j *sharedJournal) run(ctx context.Context) {
-	tick := time.NewTicker(tendEvery)
-	defer tick.Stop()
+	tick := backoff.NextTick(tendEvery)
 	for j.opt.Dir != "" {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-tick:
+			tick = backoff.NextTick(tendEvery)
 			j.tend(false)
 		case <-j.due:
 			if j.tend(true) {

@@ -73,15 +73,8 @@ func trimHeap(ctx context.Context) {
 		metrics.Read(samples)
 		return samples[0].Value.Uint64()
 	}
-	tick := time.NewTicker(heapTick)
-	defer tick.Stop()
 	burst := uint64(heapBurst)
-	for before, trimmed := read(), uint64(0); ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for before, trimmed := read(), uint64(0); backoff.AwaitTick(ctx, heapTick); {
 		now := read()
 		if now-before < heapCalm && now-trimmed > burst {
 			debug.FreeOSMemory()
@@ -136,7 +129,7 @@ func limitHeap(ctx context.Context, budgetBytes *atomic.Int64, ceiling int64) {
 			sum += int64(sample.Value.Uint64())
 		}
 		debug.SetMemoryLimit(heapLimit(budgetBytes.Load(), sum, ceiling))
-		if backoff.Sleep(ctx, heapTick) != nil {
+		if !backoff.AwaitTick(ctx, heapTick) {
 			return
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/internal/system/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -205,11 +206,10 @@ func (s *Set) Run(ctx context.Context) error {
 	var saver sync.WaitGroup
 	defer saver.Wait()
 	saver.Go(func() { s.files.run(ctx) })
-	tick := time.NewTicker(reviewEvery)
-	defer tick.Stop()
-	for {
+	for tick := backoff.NextTick(reviewEvery); ; {
 		select {
-		case <-tick.C:
+		case <-tick:
+			tick = backoff.NextTick(reviewEvery)
 			s.Review(ctx, "")
 		case <-s.due:
 		case <-ctx.Done():

@@ -31,6 +31,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/internal/system/logio"
 	"github.com/trunkline-mq/trunkline/internal/system/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -96,13 +97,9 @@ func (s *Set) Follow(list func() []Topic) {
 	ctx, stop := context.WithCancel(context.Background())
 	s.stop = stop
 	s.tasks.Go(func() {
-		tick := time.NewTicker(followTick)
-		defer tick.Stop()
 		for s.removeOthers(list()); ; {
 			s.look(ctx, list())
-			select {
-			case <-tick.C:
-			case <-ctx.Done():
+			if !backoff.AwaitTick(ctx, followTick) {
 				return
 			}
 		}

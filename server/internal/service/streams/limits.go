@@ -36,6 +36,7 @@ func (s *Service) keepLimits() {
 	followed := followedLogs{logs: make(map[*commitlog.Partition]bool), unread: make(chan struct{}, 1)}
 	defer followed.clear()
 	for version := uint64(0); ; {
+		changed := s.broker.Topics().NextChange()
 		if now := s.broker.Topics().Version() + 1; now != version {
 			version, limited = now, limited[:0]
 			clear(checked)
@@ -66,6 +67,12 @@ func (s *Service) keepLimits() {
 				retryAt[t.Meta.ID] = begin.Add(s.limitsPause(t, time.Since(begin)))
 			default:
 				retryAt[t.Meta.ID] = time.Now().Add(limitsRetry)
+			}
+		}
+		if len(limited) == 0 {
+			select {
+			case <-changed:
+			case <-s.ctx.Done():
 			}
 		}
 		if !backoff.AwaitTick(s.ctx, limitsEvery) {
