@@ -36,15 +36,27 @@ type sweep struct {
 // changedSince returns the offsets at which jobs may have finished since an earlier sweep, which may be nil. So a long
 // backlog is searched only once.
 func (s *sweep) changedSince(last *sweep) (all group.Ranges) {
-	sameReader := func(a, b coordinator.Reading) bool { return a.Group == b.Group && slices.Equal(a.Patterns, b.Patterns) }
-	if last == nil || last.truncations != s.truncations || !slices.EqualFunc(last.readings, s.readings, sameReader) {
-		return group.Ranges{{To: s.end}}
+	everything := group.Ranges{{To: s.end}}
+	if last == nil || last.truncations != s.truncations {
+		return everything
+	}
+	before := make(map[string]coordinator.Reading, len(last.readings))
+	for _, r := range last.readings {
+		before[r.Group] = r
 	}
 	all = all.Add(group.Range{From: last.end, To: s.end})
-	for i, r := range s.readings {
-		for _, done := range r.Done.Without(last.readings[i].Done) {
+	for _, r := range s.readings {
+		earlier, isKnown := before[r.Group] // a new group can have finished only the jobs in its Done
+		if isKnown && !slices.Equal(earlier.Patterns, r.Patterns) {
+			return everything
+		}
+		delete(before, r.Group)
+		for _, done := range r.Done.Without(earlier.Done) {
 			all = all.Add(done)
 		}
+	}
+	if len(before) > 0 { // a job may have waited only for a deleted group
+		return everything
 	}
 	return all
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
@@ -50,7 +49,8 @@ func (s *Service) openJobs(ctx context.Context, t *broker.Topic, p extent, subje
 		return nil, errNotReady
 	}
 	readings := groups.All
-	j, work := &jobs{extent: p, truncations: truncations, groups: groups, removed: p.log.Removed()}, t.Meta.Retention() == catalog.RetentionWork
+	j := &jobs{extent: p, truncations: truncations, groups: groups, removed: p.log.Removed()}
+	work := t.Set.Stream.Config.Retention == retentionWork
 	var patterns []string
 	for _, r := range readings {
 		one := reader{done: r.Done, open: r.Open}

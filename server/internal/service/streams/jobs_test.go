@@ -33,6 +33,7 @@ func TestChangedSinceSearchesEverythingAfterAChangeOfReadersOrLog(t *testing.T) 
 		"first sweep":  {nil, all},
 		"no change":    {&now, nil},
 		"progress":     {&sweep{[]coordinator.Reading{{Group: "g", Done: group.Ranges{{To: 1}}}}, 7, 0}, group.Ranges{{From: 1, To: 3}, {From: 7, To: 9}}},
+		"new group":    {&sweep{nil, 9, 0}, group.Ranges{{To: 3}}},
 		"truncated":    {&sweep{now.readings, 9, 1}, all},
 		"other group":  {&sweep{[]coordinator.Reading{{Group: "h"}}, 9, 0}, all},
 		"other filter": {&sweep{[]coordinator.Reading{{Group: "g", Patterns: []string{"a"}}}, 9, 0}, all},
