@@ -221,6 +221,12 @@ func (s *Store) Close() error {
 	return nil
 }
 
+// untilTick returns the time until the next multiple of a period, so that periodic tasks share their wake-ups.
+func untilTick(period time.Duration) time.Duration {
+	now := time.Now()
+	return now.Truncate(period).Add(period).Sub(now)
+}
+
 // sleep reports whether a time has passed before ctx has ended.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {

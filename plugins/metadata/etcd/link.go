@@ -11,7 +11,6 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/connectivity"
 
-	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
@@ -103,7 +102,7 @@ func (l *link) awaitFailure(ctx context.Context, m *member) {
 	every := min(probeEvery, l.opt.Session/6)
 	for err := error(nil); err == nil; {
 		select {
-		case <-backoff.NextTick(every): // the probes of all brokers then share a round of etcd's leader
+		case <-time.After(untilTick(every)): // the probes of all brokers then share a round of etcd's leader
 		case <-l.doubt:
 		case <-ctx.Done():
 		}

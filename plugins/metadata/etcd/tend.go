@@ -16,7 +16,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
@@ -61,7 +60,7 @@ func (s *Store) tend() {
 		copy(all[:], warnings(found, unexamined, uncompacted))
 		s.warnings.Store(&all)
 	}
-	for more := true; more; more = backoff.AwaitTick(s.life, examineEvery) {
+	for pause := time.Duration(0); sleep(s.life, pause); pause = untilTick(examineEvery) {
 		var current string
 		unexamined = s.link.do(s.life, func(ctx context.Context, m *member) error {
 			current = m.address

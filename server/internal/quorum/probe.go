@@ -162,6 +162,11 @@ func listMembers(ctx context.Context, conn *grpc.ClientConn) (all []membership, 
 	return all, err
 }
 
+// ServerOptions returns the options of a member's gRPC server.
+func ServerOptions() []grpc.ServerOption {
+	return []grpc.ServerOption{grpc.StaticStreamWindowSize(etcd.WindowBytes), grpc.StaticConnWindowSize(etcd.WindowBytes)}
+}
+
 // connect returns a gRPC client for one member. The connections from dial are private or encrypted already.
 func connect(dial func(context.Context) (net.Conn, error)) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///member",

@@ -6,7 +6,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/admin/command"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
-	"github.com/trunkline-mq/trunkline/server/internal/taskset"
 )
 
 // In a cluster, a get waits until the leader has confirmed that it still leads. Gets run beside the reader, like those that
@@ -33,7 +32,6 @@ func (c *conn) startGet(cmd *line.Command, subject []byte) {
 	r := c.copyRequest(cmd, subject)
 	c.task(func() {
 		defer func() { <-c.live.gets }()
-		taskset.GrowStack()
 		c.srv.opt.JetStream.Handle(c.ctx, r)
 	})
 }

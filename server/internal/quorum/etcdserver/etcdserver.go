@@ -18,10 +18,8 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
-	"google.golang.org/grpc"
 
 	"github.com/trunkline-mq/trunkline/internal/system/vfs"
-	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd"
 	"github.com/trunkline-mq/trunkline/server/internal/quorum"
 )
 
@@ -98,7 +96,7 @@ func configure(member quorum.MemberConfig, stderr io.Writer) (*embed.Config, err
 	c.ListenClientUrls = []url.URL{{Scheme: "unix", Host: quorum.ClientSocket}}
 	c.AdvertiseClientUrls = c.ListenClientUrls
 	c.EnableGRPCGateway = false
-	c.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.StaticStreamWindowSize(etcd.WindowBytes), grpc.StaticConnWindowSize(etcd.WindowBytes)}
+	c.GRPCAdditionalServerOptions = quorum.ServerOptions()
 
 	// Package quorum counts the votes before each change. etcd's own check would delay each change by five seconds, and
 	// would reject a new voter while another voter is down. A stalled learner must not block other learners either.
