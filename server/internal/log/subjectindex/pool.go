@@ -2,7 +2,7 @@ package subjectindex
 
 import (
 	"slices"
-	"strings"
+	"strconv"
 	"sync"
 )
 
@@ -36,7 +36,7 @@ type idleReader struct {
 
 // Borrow works like NewLatestReader, but reuses a released Reader, which needs to search only the new records.
 func (x *Index) Borrow(patterns []string, latest *Latest) *Reader {
-	key := readerKey{strings.Join(patterns, " "), latest}
+	key := readerKey{joinPatterns(patterns), latest}
 	x.pool.mu.Lock()
 	r := x.pool.takeLocked(key)
 	x.pool.mu.Unlock()
@@ -45,6 +45,15 @@ func (x *Index) Borrow(patterns []string, latest *Latest) *Reader {
 		r.key = key
 	}
 	return r
+}
+
+// joinPatterns returns different texts for different lists, whatever bytes a client has put into a pattern.
+func joinPatterns(patterns []string) string {
+	var joined []byte
+	for _, pattern := range patterns {
+		joined = strconv.AppendQuote(joined, pattern)
+	}
+	return string(joined)
 }
 
 // Release returns a result of Borrow, which the caller must not use again. It does nothing for nil.

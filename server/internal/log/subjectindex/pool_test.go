@@ -33,6 +33,20 @@ func TestBorrowReusesReleasedReadersUntilTheyAreOld(t *testing.T) {
 	}
 }
 
+// A queue deletes the jobs that its reader does not select.
+func TestBorrowNeverReturnsTheReaderOfOtherPatterns(t *testing.T) {
+	x := newTestSet(t.TempDir()).Of(openPartition(t, &memoryLog{}))
+	released := make(map[*Reader]bool)
+	for _, patterns := range [][]string{nil, {""}, {"a b"}, {"ab"}, {"a,b"}, {`a""b`}, {"a\x00b"}, {"a", "b"}} {
+		r := x.Borrow(patterns, nil)
+		if released[r] {
+			t.Errorf("%q gets the reader of other patterns", patterns)
+		}
+		released[r] = true
+		r.Release()
+	}
+}
+
 func TestReleaseKeepsThePoolWithinItsLimit(t *testing.T) {
 	x := newTestSet(t.TempDir()).Of(openPartition(t, &memoryLog{}))
 	records := make([]uint32, rangeRecords)
