@@ -126,9 +126,10 @@ func (x *Index) Peek(files *logdir.Log, off record.Offset) *record.Record {
 	return r
 }
 
-// Learn indexes the batch that a reader has just returned.
+// Learn indexes the batch that a reader has just returned, if Peek gains from that.
 func (x *Index) Learn(from *logdir.Reader, b record.Batch) {
-	if b.Codec() == record.CodecNone && len(b) > 2*pieceBytes {
+	isSmallOrSplit := len(b) <= peekBytesMax || b.Count() > 1 && !b.AppendTime()
+	if b.Codec() == record.CodecNone && len(b) > 2*pieceBytes && isSmallOrSplit {
 		x.insert(cut(nil, b, positionOf(from, b)))
 	}
 }
