@@ -170,6 +170,7 @@ func TestTotalsOfAClusterMatchARecountAfterEachChange(t *testing.T) {
 				compare(step, running...)
 			}
 		}
+		const afterReturn = "wait 45s" // the preferred leaders take over first, and not between two counts
 		first := c.Brokers[0]
 		for i := range 6 {
 			c.CreateTopic(fmt.Sprint("other", i), "partitions=1 replicas=3")
@@ -195,7 +196,7 @@ func TestTotalsOfAClusterMatchARecountAfterEachChange(t *testing.T) {
 		leader.Kill()
 		change(others[0], others, "wait 15s", "publish plain.a", "publish last.b")
 		leader.Start()
-		change(leader, c.Brokers, "wait 15s", "publish plain.c", "STREAM.PURGE.last", "CONSUMER.DELETE.last.c")
+		change(leader, c.Brokers, afterReturn, "publish plain.c", "STREAM.PURGE.last", "CONSUMER.DELETE.last.c")
 
 		holders := scenario.Placements(t, first, "t")[0]
 		leader = c.Broker(holders.Leader)
@@ -207,7 +208,7 @@ func TestTotalsOfAClusterMatchARecountAfterEachChange(t *testing.T) {
 		<-time.After(15 * time.Second)
 		scenario.AwaitAnswer(t, follower, "CLUSTER ELECT t/0 unclean=true", "log_end")
 		leader.Start()
-		change(follower, c.Brokers, "wait 15s", "SEND t/0 four", "STREAM.DELETE.plain")
+		change(follower, c.Brokers, afterReturn, "SEND t/0 four", "STREAM.DELETE.plain")
 
 		testcluster.PowerLoss(c.Brokers...)
 		c.StartAll()
