@@ -79,10 +79,10 @@ func (s *API) LeaderOfGet(subject []byte) (broker int32, ok bool) {
 	}
 	stream, _, _ := bytes.Cut(subject[len(getPrefix):], []byte("."))
 	t := s.service.StreamTopic(string(stream))
-	if t == nil || streams.NeedsCoordinator(t) {
+	if t == nil {
 		return 0, false
 	}
-	return t.Leader(0)
+	return streams.LeaderOfGets(t)
 }
 
 // Handle carries out a request and answers it.

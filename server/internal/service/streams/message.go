@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
@@ -62,9 +63,15 @@ func (m *Message) DirectHeader() []byte {
 	return append(m.Time.AppendFormat(append(header, "\r\nNats-Time-Stamp: "...), time.RFC3339Nano), "\r\n\r\n"...)
 }
 
-// NeedsCoordinator reports whether only the coordinator of a stream answers its gets. It removes the finished jobs of a
-// queue first, and a stream with several partitions has no single leader.
-func NeedsCoordinator(t *broker.Topic) bool { return isQueue(t) || t.Meta.Partitions != 1 }
+// LeaderOfGets returns the leader that answers the gets of a stream in a cluster. It returns false if the coordinator answers:
+// that removes the finished jobs of a queue first, and waits while the stream has no single leader.
+func LeaderOfGets(t *broker.Topic) (leader int32, ok bool) {
+	if isQueue(t) || t.Meta.Partitions != 1 {
+		return 0, false
+	}
+	leader, ok = t.Leader(0)
+	return leader, ok && leader != catalog.NoBroker
+}
 
 // Get returns the message that a request selects.
 func (s *Service) Get(ctx context.Context, c *service.Client, stream string, ask GetRequest) (Message, *Fault) {
