@@ -273,6 +273,9 @@ func TestRecentCopyOfDataDirectoryIsFrozenUntilItsTakeover(t *testing.T) {
 	}
 	t.Cleanup(server.Kill)
 	drill := connect(t, server.Client)
+	harness.Eventually(t, "the manifest is loaded", func() bool { // a read waits only a second for it
+		return !strings.HasPrefix(server.Dial().Ask("GET orders/0@earliest"), "-ERR")
+	})
 	drill.wantNumbers("orders@earliest", 1, 10)
 	drill.run("trunkline tier ls && ! trunkline topic trim orders/0@5 && ! trunkline tier takeover orders", 0, "frozen", "nothing was deleted", "--force")
 	if got := server.Dial().Ask("SEND orders x"); !strings.HasPrefix(got, "-ERR") || !strings.Contains(got, "data directory is a copy") {
