@@ -34,7 +34,7 @@ type relay struct {
 
 	mu           sync.Mutex
 	replacements int       // identifies the current reader
-	began        time.Time // of its work; zero: it reads
+	began        time.Time // when the reader began its work; zero while it reads
 	// isWatched is set until the next call of watch. The timer is not stopped after each work, because setting it again
 	// wakes a thread.
 	isWatched bool

@@ -28,7 +28,7 @@ type logTracker struct {
 	stateLog *statelog.Log
 	seen     sync.Map // a *seenLog for the name of each partition that refreshLog has seen
 
-	timestamps cursor.Timestamps // of the oldest records that groups have not processed
+	timestamps cursor.Timestamps // caches the times of the oldest records that groups have not processed
 }
 
 const (

@@ -38,16 +38,16 @@ type conn struct {
 	abort    context.CancelFunc
 	stopRead context.CancelFunc
 
-	in         input // of the reader
+	in         input // only the reader uses it
 	out        output
 	answers    chan *call   // in order; the reader waits while it is full
 	unanswered atomic.Int32 // requests that the writer has not finished
 	login      login
 	memory     memory
 	seen       seen
-	fetches    fetchSession               // of the writer
-	shares     map[shareKey]*shareSession // of the writer
-	runs       map[runKey]*run            // of the reader
+	fetches    fetchSession               // only the writer uses it
+	shares     map[shareKey]*shareSession // only the writer uses it
+	runs       map[runKey]*run            // only the reader uses it
 }
 
 // seen describes a connection for monitoring.

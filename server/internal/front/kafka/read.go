@@ -74,10 +74,12 @@ func (c *conn) read() (work carry.Work, err error) {
 	}
 	for err == nil {
 		var k *call
-		if k, err = c.readNext(); err != nil {
+		k, err = c.readNext()
+		if err != nil {
 			break
 		}
-		if work = carriedBy(k); work != nil {
+		work = carriedBy(k)
+		if work != nil {
 			c.in.carried = k
 			break
 		}

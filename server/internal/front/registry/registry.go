@@ -38,7 +38,7 @@ type Registry struct {
 	max    atomic.Int64
 
 	adding sync.Mutex             // held, before mu, while sum and closed are added up or a connection moves between them
-	sum    runningsum.Sum[uint64] // of the open connections
+	sum    runningsum.Sum[uint64] // adds up the statistics of the open connections
 
 	mu     sync.Mutex
 	open   map[uint64]Conn // the key is the connection's id

@@ -32,8 +32,8 @@ type Question struct {
 	Search *Search `json:"search,omitempty"`
 	Count  int64   `json:"count,omitempty"` // with AskNthLast
 
-	// IsRefreshed means that the reply may lack what was acknowledged after the asker's last Refresh. The leader then need not
-	// ask its followers again, because it is the one that they have confirmed or a later one.
+	// IsRefreshed is set if the caller has just called Refresh. The leader then does not confirm its leadership again, so the
+	// reply is only sure to include the records that were acknowledged before that Refresh.
 	IsRefreshed bool `json:"refreshed,omitempty"`
 }
 

@@ -2,8 +2,8 @@
 // write group at a time to the log, reports the outcomes in order, and wakes readers when the high watermark moves.
 //
 // Each partition has one writer goroutine, from Open to Close. There is no delay to collect more records: a write group
-// contains what has arrived while the previous one was synced. While the writer is idle, a publisher can act as the
-// writer for one write group (carry.go).
+// contains the records that arrived during the previous sync. If the writer is idle, a publisher can write one write
+// group itself (carry.go).
 //
 // Writing and completing are two steps. Write groups stay in flight until package replica reports that they are
 // committed. With a single replica that is the case as soon as they are synced.

@@ -24,7 +24,7 @@ type points struct {
 // logVersion identifies the records of a leader's log. While it is unchanged, no offset gets another record.
 type logVersion struct {
 	log         Log
-	since       record.Epoch // of the leadership
+	since       record.Epoch // the epoch in which this broker began to lead
 	truncations uint64
 }
 

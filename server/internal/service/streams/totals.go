@@ -75,7 +75,7 @@ func (s *Service) recountBytes(ctx context.Context, c *service.Client) (bytes in
 }
 
 // Totals are the sums of the states of the streams that a client may describe. Except for StreamsLed and ConsumersLed, they
-// count only what has a replica on this broker.
+// count only the streams and partitions with a replica on this broker.
 type Totals struct {
 	Streams, Consumers       int
 	StreamsLed, ConsumersLed int
