@@ -180,6 +180,11 @@ func (s *Service) Listen(inbox string, to live.Subscriber) (stop func()) {
 	return func() { s.opt.Router.Remove(sub) }
 }
 
+// VisitSubscribers calls f for each subscriber at this broker that receives the messages of a subject.
+func (s *Service) VisitSubscribers(subject []byte, f func(live.Subscriber)) {
+	s.opt.Router.Visit(subject, f)
+}
+
 // HasQueue reports whether a queue subscription receives the messages of a subject.
 func (s *Service) HasQueue(subject []byte) bool { return s.opt.Router.HasQueue(subject) }
 

@@ -19,7 +19,7 @@ var liveLoads = []wideLoad{
 	{name: "connections", n: 500, unit: "connections", peer: natsProduct, durability: notStored, run: connections},
 }
 
-const libraryGreeting = `CONNECT {"verbose":false,"lang":"go","version":"1","protocol":1,"headers":true}`
+const libraryGreeting = `CONNECT {"verbose":false,"lang":"go","version":"1","protocol":1,"headers":true,"no_responders":true}`
 
 // library returns a connection that has greeted the server like a NATS library.
 func (t *trial) library() *textConn {
@@ -54,6 +54,11 @@ func subscriptions(t *trial) {
 			expect("messages", c.send(5000, func(i int) string {
 				return fmt.Sprintf("SUB b.%d.* x\r\nPUB b.%[1]d.x 2\r\nhi\r\n%s\r\nUNSUB x", i, publish(i%10))
 			}), 10_000)
+		})
+		t.once("request without responders beside the "+kind.name, 5000, func() {
+			expect("statuses", c.send(5000, func(i int) string {
+				return fmt.Sprintf("SUB _INBOX.%d r\r\nPUB nobody _INBOX.%[1]d 2\r\nhi\r\nUNSUB r", i)
+			}), 5000)
 		})
 		t.once("unsubscribe from "+kind.name, t.n, func() {
 			c.send(t.n, func(i int) string { return fmt.Sprint("UNSUB ", i) })

@@ -64,9 +64,19 @@ func (c *conn) replyNow(reply, answer []byte) {
 	s.flush()
 }
 
+// receiverOf returns the sid of a subscription of this connection that would receive a message on reply, or nil.
+func (c *conn) receiverOf(reply []byte) (sid []byte) {
+	c.srv.opt.Service.VisitSubscribers(reply, func(to live.Subscriber) {
+		if s, ok := to.(*subscription); ok && s.conn == c && s.Queue == "" {
+			sid = s.SID
+		}
+	})
+	return sid
+}
+
 // replyNoResponders sends NATS's status 503, "no responders", if this connection is subscribed to the reply subject.
 func (c *conn) replyNoResponders(subject, reply []byte) {
-	sid := c.subs.receiverOf(reply)
+	sid := c.receiverOf(reply)
 	if sid == nil {
 		return
 	}

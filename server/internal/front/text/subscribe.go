@@ -148,18 +148,6 @@ func (l *subscriptions) put(s *subscription) {
 	l.all[string(s.SID)] = s
 }
 
-// receiverOf returns the sid of a subscription that would receive a message on reply, or nil.
-func (l *subscriptions) receiverOf(reply []byte) []byte {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, s := range l.all {
-		if s.IsBare() && s.Queue == "" && address.Match(string(s.From.Topic), reply) {
-			return s.SID
-		}
-	}
-	return nil
-}
-
 func (l *subscriptions) list() []*subscription {
 	l.mu.Lock()
 	defer l.mu.Unlock()
