@@ -139,11 +139,8 @@ func (r *registry) consumersOf(topic string, patterns []string) []*Group {
 	return slices.SortedFunc(maps.Keys(found), compareNames)
 }
 
-// readersOf returns the groups that may read these subjects of a topic. Without patterns it returns all groups by name.
+// readersOf returns the groups that may read a topic, in any order; with patterns, those that may read these subjects.
 func (r *registry) readersOf(topic string, patterns []string) []*Group {
-	if len(patterns) == 0 {
-		return r.all()
-	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	found := make(groupSet)

@@ -29,6 +29,7 @@ func TestRegistryFindsOnlyTheConcernedGroups(t *testing.T) {
 	}
 	check(r.consumersOf("s", nil), "s:a s:all s:b")
 	check(r.readersOf("s", []string{"s.a"}), "*:any s:a s:all")
+	check(r.readersOf("t", nil), "*:any t:a")
 	check(r.concernedBy("t"), "*:any t:a")
 
 	altered := r.get("s:a")

@@ -133,7 +133,7 @@ func (g *Group) sharedLocked(t *broker.Topic, at group.Partition) *sharedPartiti
 //
 // A full disk is no error, because the trim may be needed to make room.
 func (c *Coordinator) PrepareTrim(ctx context.Context, t *broker.Topic, id partition.ID, finished record.Offset) *errcode.Error {
-	for _, g := range c.groups.all() {
+	for _, g := range c.groups.readersOf(t.Meta.Name, nil) {
 		g.mu.Lock()
 		if p := g.sharedLocked(t, group.Partition{Topic: t.Meta.Name, ID: id}); p != nil {
 			if p.records.Next() < finished {

@@ -435,6 +435,13 @@ func queueConsumers(t *trial) {
 	t.toOwnConsumers(js, seen)
 	t.repeat("stream info", unlimited, func(int) { t.messages(s) })
 	t.idle()
+	other := t.stream(js, jetstream.StreamConfig{Name: "other", Retention: jetstream.WorkQueuePolicy})
+	worker := value(other.CreateConsumer(t.ctx, jetstream.ConsumerConfig{Durable: "c"}))
+	t.paying(syncedProgress).repeat("one job and a stream info in another work queue", unlimited, func(i int) {
+		value(js.Publish(t.ctx, "other.a", body(i)))
+		require(t.fetch(worker, 1)[0].DoubleAck(t.ctx))
+		t.messages(other)
+	})
 }
 
 func drain[T any](c <-chan T) (count int) {
