@@ -19,8 +19,8 @@ bench-headline bench-peers bench-wide: export TRUNKLINE_TEST_REQUIRE := 1
 # ROWS=4,4-cloud,22 selects loads. Then, or with a shorter ROUND, the results are only printed. The run fails if it cannot
 # finish within LIMIT. RESULTS is a file that keeps the finished loads, so that a second run measures only the missing loads.
 bench-headline: ROUND := 5s
-bench-headline: LIMIT := 90m
-bench-headline: ## measure the headline loads for up to 90 minutes, and rewrite the README's figures; needs root, and installs its tools on Debian
+bench-headline: LIMIT := 2h
+bench-headline: ## measure the headline loads for up to two hours, and rewrite the README's figures; needs root, and installs its tools on Debian
 	$(call apt-install,$(strip $(BENCH_PACKAGES) $(call unless-installed,mkfs.ext4,e2fsprogs)))
 	$(GO) test -run '^$$' -bench 'Headline$$' -benchtime 1x -timeout 0 ./server/test/bench \
 		-rows '$(ROWS)' -round $(ROUND) -limit $(LIMIT) -results '$(abspath $(RESULTS))' \

@@ -16,7 +16,7 @@ import (
 )
 
 var (
-	timeLimit  = flag.Duration("limit", 90*time.Minute, "longest time that BenchmarkHeadline runs")
+	timeLimit  = flag.Duration("limit", 2*time.Hour, "longest time that BenchmarkHeadline runs")
 	readmePath = flag.String("readme", "", "README into which BenchmarkHeadline writes the results, if it runs all loads with full rounds")
 )
 
