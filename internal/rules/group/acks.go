@@ -70,7 +70,7 @@ func (r *Records) IsInFlight(off record.Offset, attempt int) bool {
 
 // Rewind makes all records in flight available again from an offset on.
 func (r *Records) Rewind(now time.Time, from record.Offset) {
-	for _, off := range r.open.offsets() {
+	for _, off := range r.open.inFlightOffsets() {
 		if off >= from && r.State(off) == InFlight {
 			r.again(now, off, 0, "")
 		}
@@ -134,20 +134,20 @@ func (r *Records) Tick(now time.Time) {
 		return
 	}
 	r.due = time.Time{}
-	for _, off := range r.open.offsets() {
+	nanos := r.members.timeline.nanos(now)
+	for _, off := range r.open.find(func(s summary) bool { return s.due <= nanos }) {
 		o, _ := r.open.get(off)
-		switch {
-		case o.state == Available || o.due == 0:
-		case r.members.timeline.nanos(now) < o.due:
-			r.expect(r.members.timeline.timeAt(o.due))
-		case o.state == Delayed:
-			o.state = Available
-			o.due = 0
-			r.open.set(off, o)
-			r.offer(off)
-		default:
+		if o.state != Delayed {
 			r.expire(now, off, o)
+			continue
 		}
+		o.state = Available
+		o.due = 0
+		r.open.set(off, o)
+		r.offer(off)
+	}
+	if next := r.open.summarize().due; next != emptySummary.due {
+		r.expect(r.members.timeline.timeAt(next))
 	}
 }
 
@@ -157,9 +157,9 @@ func (r *Records) Deadline() time.Time { return r.due }
 // Leave makes the records available again that a member has in flight. Without explicit acknowledgements these were not
 // sent, so their delivery does not count.
 func (r *Records) Leave(now time.Time, member Consumer) {
-	for _, off := range r.open.offsets() {
+	for _, off := range r.open.inFlightOffsets() {
 		o, _ := r.open.get(off)
-		if o.state != InFlight || o.consumer != member {
+		if o.consumer != member {
 			continue
 		}
 		if !r.rules.Explicit {

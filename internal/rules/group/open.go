@@ -13,11 +13,13 @@ import (
 // neighbour of the last one.
 type openRecords struct {
 	chunks   map[record.Offset]*openChunk // the key is an offset divided by chunkRecords
+	tree     []*openChunk                 // the same chunks, see summary.go
 	last     *openChunk                   // the most recently used chunk, or nil
 	lastAt   record.Offset                // its key
 	count    int
 	unsent   int                 // records without a delivery
 	repeated int                 // records with several deliveries
+	byState  [Reserved + 1]int   // records in each state
 	closed   func(record.Offset) // may be nil
 }
 
@@ -25,38 +27,10 @@ type openRecords struct {
 const chunkRecords = 32
 
 type openChunk struct {
-	used    uint32       // bit i: records[i] exists
-	summary chunkSummary // see summarize
+	used uint32        // bit i: records[i] exists
+	at   record.Offset // its key in openRecords.chunks
+	treeNode
 	records [chunkRecords]openRecord
-}
-
-// chunkSummary describes the deliveries of the records in a chunk. Its masks are like openChunk.used.
-type chunkSummary struct {
-	isValid    bool
-	unsent     uint32 // records without a delivery
-	unnumbered uint32 // delivered records whose first delivery has no number
-	first      uint64 // lowest number of a first delivery among the other records; 0: there are none
-}
-
-// summarize returns the summary of a chunk, and computes it if the chunk has changed.
-func (c *openChunk) summarize() chunkSummary {
-	if c.summary.isValid {
-		return c.summary
-	}
-	s := chunkSummary{isValid: true}
-	for used := c.used; used != 0; used &= used - 1 {
-		i := bits.TrailingZeros32(used)
-		switch o := &c.records[i]; {
-		case o.attempts == 0:
-			s.unsent |= 1 << i
-		case o.first == 0:
-			s.unnumbered |= 1 << i
-		case s.first == 0 || o.first < s.first:
-			s.first = o.first
-		}
-	}
-	c.summary = s
-	return s
 }
 
 // appendOffsets appends the offsets of the records that a mask selects in the chunk with the key at.
@@ -98,25 +72,28 @@ func (r *openRecords) set(off record.Offset, o openRecord) {
 		if r.chunks == nil {
 			r.chunks = make(map[record.Offset]*openChunk)
 		}
+		c.at = at
 		r.chunks[at] = c
+		r.attach(c)
 		r.last = c
 	}
 	if c.used&(1<<i) == 0 {
 		c.used |= 1 << i
 		r.count++
 	} else {
-		r.countAttempts(c.records[i].attempts, -1)
+		r.addToCounters(&c.records[i], -1)
 	}
-	r.countAttempts(o.attempts, 1)
+	r.addToCounters(&o, 1)
 	c.records[i] = o
-	c.summary.isValid = false
+	r.discardSummaries(c)
 }
 
-// countAttempts adds n records with a number of deliveries to the counters.
-func (r *openRecords) countAttempts(attempts, n int) {
-	if attempts == 0 {
+// addToCounters counts n records like o.
+func (r *openRecords) addToCounters(o *openRecord, n int) {
+	r.byState[o.state] += n
+	if o.attempts == 0 {
 		r.unsent += n
-	} else if attempts > 1 {
+	} else if o.attempts > 1 {
 		r.repeated += n
 	}
 }
@@ -130,13 +107,14 @@ func (r *openRecords) remove(off record.Offset) {
 	}
 	c.used &^= 1 << i
 	r.count--
-	r.countAttempts(c.records[i].attempts, -1)
-	c.summary.isValid = false
+	r.addToCounters(&c.records[i], -1)
+	r.discardSummaries(c)
 	if r.closed != nil {
 		r.closed(off)
 	}
 	if c.used == 0 {
 		delete(r.chunks, at)
+		r.detach(c)
 		r.last = nil
 		freeChunks.Put(c)
 	}
@@ -171,14 +149,8 @@ func (r *Records) Open() int { return r.open.count }
 func (r *Records) OpenOffsets() []record.Offset { return r.open.offsets() }
 
 // OpenFrom returns the open records from an offset on, ascending.
-func (r *Records) OpenFrom(from record.Offset) (all []record.Offset) {
-	for at, c := range r.open.chunks {
-		if below := max(from-at*chunkRecords, 0); below < chunkRecords {
-			all = appendOffsets(all, at, c.used>>below<<below)
-		}
-	}
-	slices.Sort(all)
-	return all
+func (r *Records) OpenFrom(from record.Offset) []record.Offset {
+	return r.open.find(func(s summary) bool { return s.highest >= from })
 }
 
 // Unsent returns how many open records were not delivered.

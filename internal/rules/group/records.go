@@ -155,14 +155,8 @@ func (r *Records) TakeUnsaved() Ranges {
 
 // Count returns how many records are in flight, and how many are delayed.
 func (r *Records) Count() (inFlight, delayed int) {
-	for _, off := range r.open.offsets() {
-		switch o, _ := r.open.get(off); o.state {
-		case InFlight, Reserved:
-			inFlight++
-		case Delayed:
-			delayed++
-		}
-	}
+	inFlight = r.open.byState[InFlight] + r.open.byState[Reserved]
+	delayed = r.open.byState[Delayed]
 	for off, stored := range r.earlier {
 		if !stored.Until.IsZero() && r.State(off) != Done {
 			delayed++
@@ -174,9 +168,9 @@ func (r *Records) Count() (inFlight, delayed int) {
 // Adopt makes a member responsible for the records in flight whose members have left. So they count for the limit of
 // what may be in flight.
 func (r *Records) Adopt(to Consumer) {
-	for _, off := range r.open.offsets() {
+	for _, off := range r.open.inFlightOffsets() {
 		o, _ := r.open.get(off)
-		if _, present := r.members.find(o.consumer); o.state != InFlight || o.consumer == 0 || present {
+		if _, present := r.members.find(o.consumer); o.consumer == 0 || present {
 			continue
 		}
 		o.consumer = to

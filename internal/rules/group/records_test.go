@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"reflect"
 	"slices"
 	"testing"
 	"time"
@@ -197,8 +196,11 @@ func (w *walk) checkCounts() {
 	redelivered := 0
 	from := record.Offset(w.rnd.IntN(len(w.keys)))
 	var later []record.Offset
+	var unsent Ranges
+	states := make(map[RecordState]int)
 	for _, off := range r.OpenOffsets() {
 		o, _ := r.open.get(off)
+		states[r.State(off)]++
 		if o.attempts > 1 {
 			redelivered++
 		}
@@ -210,12 +212,19 @@ func (w *walk) checkCounts() {
 			want.Since = max(want.Since, r.deliveriesSince(off, o.first))
 		} else {
 			want.Undelivered++
-			want.Unsent = want.Unsent.Add(Range{From: off, To: off + 1})
+			unsent = unsent.Add(Range{From: off, To: off + 1})
 			want.Next = min(want.Next, off)
 		}
 	}
-	if got := r.Deliveries(); !reflect.DeepEqual(got, want) || r.Redelivered() != redelivered || !slices.Equal(r.OpenFrom(from), later) {
+	if got := r.Deliveries(); got != want || r.Redelivered() != redelivered || !slices.Equal(r.OpenFrom(from), later) {
 		w.Fatalf("got %+v, %d and %v, want %+v, %d and %v", got, r.Redelivered(), r.OpenFrom(from), want, redelivered, later)
+	}
+	if got := r.UnsentRanges(); !slices.Equal(got, unsent) {
+		w.Fatalf("the unsent records are %v, want %v", got, unsent)
+	}
+	inFlight, delayed := r.Count()
+	if inFlight != states[InFlight] || delayed != states[Delayed] || r.IsBusy(w.now) != (states[Available] < r.Open()) {
+		w.Fatalf("%d records in flight, %d delayed, busy: %t; want %v", inFlight, delayed, r.IsBusy(w.now), states)
 	}
 }
 

@@ -13,8 +13,8 @@ func (r *Records) Trim(start record.Offset) {
 	}
 	r.skipped += int64(start-r.position) - r.done.CountBelow(start)
 	r.keepCopied(start)
-	for _, off := range r.open.offsets() {
-		if _, copied := r.copies[off]; off < start && !copied {
+	for _, off := range r.open.find(func(s summary) bool { return s.lowest < start }) {
+		if _, copied := r.copies[off]; !copied {
 			r.close(off)
 		}
 	}
@@ -52,6 +52,13 @@ func (r *Records) RemoveOpen(isRemoved func(record.Offset) bool) {
 				r.Remove(off)
 			}
 		}
+	}
+}
+
+// RemoveOpenIn calls Remove for each open record in a range.
+func (r *Records) RemoveOpenIn(one Range) {
+	for _, off := range r.open.offsetsIn(one) {
+		r.Remove(off)
 	}
 }
 

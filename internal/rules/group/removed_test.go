@@ -1,6 +1,7 @@
 package group
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -26,6 +27,15 @@ func TestRemoveOpenFreesSlotsAndKeys(t *testing.T) {
 	r.RemoveOpen(func(off record.Offset) bool { return off < 2 })
 	if off, _ := r.Again(); off != 3 || r.Position() != 2 || members.InFlight(1) != 1 || r.Skipped() != 0 {
 		t.Errorf("next delivery %d, position %d, %d in flight, %d skipped", off, r.Position(), members.InFlight(1), r.Skipped())
+	}
+}
+
+func TestRemoveOpenInLeavesOtherRecordsAlone(t *testing.T) {
+	r, members := inFlight(5)
+	r.RemoveOpenIn(Range{From: 1, To: 2})
+	r.RemoveOpenIn(Range{From: 4, To: 100})
+	if open := r.OpenOffsets(); !slices.Equal(open, []record.Offset{0, 2, 3}) || members.InFlight(1) != 3 || r.State(5) != Available {
+		t.Errorf("open records %v, %d in flight, the next record is in state %d", open, members.InFlight(1), r.State(5))
 	}
 }
 

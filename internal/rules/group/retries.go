@@ -2,7 +2,6 @@ package group
 
 import (
 	"maps"
-	"math/bits"
 	"slices"
 	"time"
 
@@ -173,47 +172,58 @@ func (r *Records) IsBusy(now time.Time) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(r.open.offsets(), func(off record.Offset) bool { return r.State(off) != Available })
+	return r.open.count > r.open.byState[Available]
 }
 
 // Deliveries describes the records that were read and are not done.
 type Deliveries struct {
 	Delivered   int           // records that were delivered at least once
 	Undelivered int           // records that were not
-	Unsent      Ranges        // the undelivered records, except redriven ones, to which no filter applies
 	Next        record.Offset // no record from here on was delivered
 	Since       uint64        // deliveries of the group from the first one of any of these records on
 }
 
-// Deliveries counts the records that were read and are not done. Of the delivered records, it visits only summaries.
+// Deliveries counts the records that were read and are not done. It visits single records only while some wait that an earlier
+// term may have delivered.
 func (r *Records) Deliveries() Deliveries {
-	d := Deliveries{Next: r.NextNew()}
-	var unsent []record.Offset
-	for at, c := range r.open.chunks {
-		s := c.summarize()
-		unsent = appendOffsets(unsent, at, s.unsent)
-		if s.first != 0 {
-			d.Since = max(d.Since, r.deliveriesSince(0, s.first))
-		}
-		if s.unnumbered != 0 {
-			d.Since = max(d.Since, r.deliveriesSince(at*chunkRecords+record.Offset(bits.TrailingZeros32(s.unnumbered)), 0))
-		}
+	all := r.open.summarize()
+	d := Deliveries{Undelivered: r.open.unsent, Next: r.NextNew()}
+	if all.first != emptySummary.first {
+		d.Since = r.deliveriesSince(0, all.first)
 	}
-	slices.Sort(unsent)
-	for _, off := range unsent {
-		if off < r.DeliveredBefore() {
-			o, _ := r.open.get(off)
-			d.Since = max(d.Since, r.deliveriesSince(off, o.first))
-			continue
-		}
-		d.Undelivered++
-		if _, isRedriven := r.copies[off]; !isRedriven {
-			d.Unsent = d.Unsent.Add(Range{From: off, To: off + 1})
-		}
-		d.Next = min(d.Next, off)
+	if all.unnumbered != emptySummary.unnumbered {
+		d.Since = max(d.Since, r.deliveriesSince(all.unnumbered, 0))
+	}
+	if all.unsent >= r.DeliveredBefore() {
+		d.Next = min(d.Next, all.unsent)
+	} else {
+		r.countEarlierDeliveries(&d)
 	}
 	d.Delivered = r.open.count - d.Undelivered
 	return d
+}
+
+// countEarlierDeliveries corrects d for the records that have no delivery in r, but are below DeliveredBefore.
+func (r *Records) countEarlierDeliveries(d *Deliveries) {
+	for _, off := range r.open.unsentOffsets() {
+		if off >= r.DeliveredBefore() {
+			d.Next = min(d.Next, off)
+			return
+		}
+		o, _ := r.open.get(off)
+		d.Since = max(d.Since, r.deliveriesSince(off, o.first))
+		d.Undelivered--
+	}
+}
+
+// UnsentRanges returns the records that Deliveries counts as undelivered, except redriven ones, to which no filter applies.
+func (r *Records) UnsentRanges() (all Ranges) {
+	for _, off := range r.open.unsentOffsets() {
+		if _, isRedriven := r.copies[off]; !isRedriven && off >= r.DeliveredBefore() {
+			all = all.Add(Range{From: off, To: off + 1})
+		}
+	}
+	return all
 }
 
 // deliveriesSince returns the deliveries of the group from the first delivery of a record on, which has the number first. That

@@ -162,10 +162,10 @@ func (r *Records) Blame(member Consumer, innocent bool) {
 	if l == nil || !l.paced || l.inFlight == 0 {
 		return
 	}
-	for _, off := range r.open.offsets() {
+	for _, off := range r.open.inFlightOffsets() {
 		o, _ := r.open.get(off)
 		switch {
-		case o.state != InFlight || o.consumer != member:
+		case o.consumer != member:
 			continue
 		case innocent:
 			o.doubtful = true
@@ -183,8 +183,8 @@ func (r *Records) Blame(member Consumer, innocent bool) {
 // Recall takes back the records of a member that were delivered when Consumers.Deliveries was above seen, because its
 // application has not seen them. These deliveries do not count.
 func (r *Records) Recall(now time.Time, member Consumer, seen uint64) {
-	for _, off := range r.open.offsets() {
-		if o, _ := r.open.get(off); o.state == InFlight && o.consumer == member && o.number > seen {
+	for _, off := range r.open.inFlightOffsets() {
+		if o, _ := r.open.get(off); o.consumer == member && o.number > seen {
 			o.attempts--
 			o.doubtful = true
 			r.open.set(off, o)

@@ -139,9 +139,24 @@ func (s *sender) trimLocked(p *sharedPartition) {
 		p.records.Trim(groupreader.First(p.log))
 	}
 	// With share=partitions, the acknowledgement of a removed record still counts for the earlier ones.
-	if removed := p.log.Removed(); removed.Version() != p.removals && !p.isOrdered() {
-		p.removals = removed.Version()
-		p.records.RemoveOpen(removed.Has)
+	if p.log.HasRemovals() && !p.isOrdered() {
+		p.followRemovalsLocked()
+	}
+}
+
+// followRemovalsLocked finishes the open records that were removed since the last call.
+func (p *sharedPartition) followRemovalsLocked() {
+	if p.records.Open() == 0 {
+		p.removals = p.log.RemovedPosition()
+		return
+	}
+	ranges, position, isContinued := p.log.Removals().RangesSince(p.removals)
+	p.removals = position
+	if !isContinued {
+		p.records.RemoveOpen(p.log.Removed().Has)
+	}
+	for _, one := range ranges {
+		p.records.RemoveOpenIn(one)
 	}
 }
 

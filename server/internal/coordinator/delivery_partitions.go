@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/groupreader"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
 // sharedPartition is the state of one partition.
@@ -23,7 +24,7 @@ type sharedPartition struct {
 	records     *group.Records
 	log         *commitlog.Partition // nil: not opened
 	truncations uint64               // of log, as far as they are known to records
-	removals    uint64               // the same for the version of its removed records
+	removals    removal.Position     // the same for its removed records
 	skipped     int64                // before records was created
 	moves       int64                // how often the position was moved
 	stamp       int64                // generation in reply subjects

@@ -3,7 +3,6 @@ package coordinator
 import (
 	"cmp"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -184,7 +183,6 @@ func (s *sender) restore(positions []group.StoredPosition, from *entry.State) {
 		p.stored.copies = maps.Clone(from.Copies[p.name])
 		p.moves = from.Moves[p.name]
 		p.runs.known = from.Runs[p.logID()]
-		p.removals = math.MaxUint64 // its open records may have been removed since
 		s.stampLocked(p)
 		s.parts.byName[p.name] = p
 	}

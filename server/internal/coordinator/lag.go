@@ -82,7 +82,7 @@ func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log
 			open = int(p.revivedLocked())
 		}
 		_, done = p.reportedLocked()
-		done = slices.Clone(done).From(next) // after a restart
+		done = slices.Clone(done.EndingAfter(next)).From(next) // after a restart
 	}
 	f := g.sender.filter
 	g.mu.Unlock()

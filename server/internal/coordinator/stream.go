@@ -216,7 +216,7 @@ type unread struct {
 	nextNew record.Offset // the records below it were delivered
 	done    group.Ranges  // from next on: the records that are finished or open
 
-	unsent group.Ranges // records that were read and count as pending, unless a new filter excludes them
+	unsent group.Ranges // with a changed filter: records that were read and count as pending, unless it excludes them
 }
 
 // addTo counts the records. After an error, it also counts records that the filter does not select.
@@ -301,7 +301,11 @@ func (g *Group) readProgress() (c Progress, rest []unread) {
 					counted = counted.Add(group.Range{From: off, To: off + 1})
 				}
 			}
-			rest = append(rest, unread{log, next, s.filter, nextNew, counted.From(next), open.Unsent})
+			u := unread{log: log, next: next, filter: s.filter, nextNew: nextNew, done: counted.From(next)}
+			if s.filter.IsChanged {
+				u.unsent = p.records.UnsentRanges()
+			}
+			rest = append(rest, u)
 		}
 	}
 	c.AckFloor.Consumer = s.replies.delivered - min(above, s.replies.delivered)
