@@ -113,10 +113,10 @@ func (r *Records) Reach(now time.Time, off record.Offset, attempt int) {
 	r.members.setStalled(l, false)
 }
 
-// IsSettled reports whether Tick would change no limit while no record is delivered.
+// IsSettled reports whether Tick would change no limit while no record is delivered or finished.
 func (c *Consumers) IsSettled() bool {
 	for i := range c.all {
-		if l := &c.all[i]; l.paced && (l.finished > 0 || l.limit > limitStart || l.fastest > 0) {
+		if l := &c.all[i]; l.paced && (l.ahead() > 0 || l.finished > 0 || l.limit > limitStart || l.fastest > 0) {
 			return false
 		}
 	}

@@ -39,7 +39,7 @@ func (p *sharedPartition) ageCacheLocked(now time.Time) {
 	}
 	age := now.Sub(c.movedAt)
 	c.isMoving = age < throttleTime
-	if age > cacheTime {
+	if age >= cacheTime {
 		c.Clear()
 		c.movedAt = now.Add(-throttleTime)
 	}

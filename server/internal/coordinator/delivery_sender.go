@@ -295,10 +295,10 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 	s.members.Isolating = slices.ContainsFunc(s.parts.list, func(p *sharedPartition) bool {
 		return p.records.HasSuspects() && p.log != nil && !now.Before(p.pausedUntil)
 	})
-	work, wake, isFinished := s.findWorkLocked(now)
+	work, wake, isQuiet := s.findWorkLocked(now)
 	earlier(wake)
 	earlier(s.saving.due)
-	s.saving.isAtRest = isFinished && s.mayRestLocked()
+	s.saving.isAtRest = isQuiet && s.mayRestLocked()
 	if s.saving.isAtRest {
 		earlier(now.Add(restTime))
 	} else {
@@ -308,24 +308,24 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 }
 
 // findWorkLocked returns the partitions that have something to deliver, and when that may change without an event, or zero.
-// isFinished means that all records of all partitions are done.
-func (s *sender) findWorkLocked(now time.Time) (work []*sharedPartition, next time.Time, isFinished bool) {
+// isQuiet means that only an event or the deadline of an open record can make a record due.
+func (s *sender) findWorkLocked(now time.Time) (work []*sharedPartition, next time.Time, isQuiet bool) {
 	g := s.group
 	earlier := func(t time.Time) { next = earliest(next, t) }
 	isStored := s.positions.isStartStoredLocked() && !s.saving.ahead.isInFlight // the start is stored before the first delivery
 	ready := isStored && !g.isFrozenLocked() && !g.env.isSuspended()
 	idle := ready
-	isFinished = ready
+	isQuiet = ready
 	var unclaimed []*sharedPartition
 	room := !g.dispatch.isFullLocked(s)
 	for _, p := range s.parts.list {
 		if p.log == nil {
-			isFinished = false
+			isQuiet = false
 			continue
 		}
 		s.watchLocked(p)
 		_, _, ok := s.nextLocked(p)
-		isFinished = isFinished && !ok && p.records.Open() == 0 && s.isCheckedLocked(p)
+		isQuiet = isQuiet && !ok && s.isCheckedLocked(p) && !p.needsChecksLocked()
 		ok = ok && !s.topics.skipsKeptLocked(p.name.Topic) // the group keeps its progress there, for a promotion of the copy
 		idle = idle && !ok
 		canSend := ok && ready && room && s.ownerHasRoomLocked(p)
@@ -354,7 +354,7 @@ func (s *sender) findWorkLocked(now time.Time) (work []*sharedPartition, next ti
 			}
 		}
 	}
-	return work, next, isFinished
+	return work, next, isQuiet
 }
 
 // earliest returns the earlier of two times, of which a zero time stands for never.
@@ -383,6 +383,9 @@ func (s *sender) updateLocked(now time.Time) (next time.Time) {
 			p.records.Tick(now)
 			s.giveUpLocked(p, now)
 			next = earliest(next, p.records.Deadline())
+		}
+		if p.cache.Len() > 0 {
+			next = earliest(next, p.cache.movedAt.Add(cacheTime))
 		}
 		if p.records.Changed() {
 			s.changedLocked(p, now)

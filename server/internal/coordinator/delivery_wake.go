@@ -14,17 +14,21 @@ import (
 // A sender watches its logs, so each publish wakes it. A consumer whose filter rarely matches shares a subjectWatch with
 // the others instead, which wakes it only for its own subjects.
 //
-// A sender checks its members and partitions every second, unless it is at rest: it has finished all its records, and its
+// A sender checks its members and partitions every second, unless it is at rest: no record waits for a delivery, and its
 // members need no checks. Then only the following events concern it, and each of them wakes it.
 //
 //	a new record, a truncation or a new leader      the watch of the log, or the subjectWatch
 //	a request, a subscriber, or a lifted refusal    Consumer.Progress
 //	a member joins or leaves, or a deletion         Consumer.Start, leaveLocked, Consumer.Fence
+//	a partition gets another owner                  Consumer.Assign, Consumer.Revoke
 //	other settings, a pause, or a new partition     alterLocked, openTopicsLocked
-//	a seek or a redrive                             moveLocked, or the redrive itself
+//	a seek or a redrive                             moveLocked, Consumer.Assign, or the redrive itself
+//	the end of an ack wait, a delay or cacheTime    the timer, see updateLocked
+//	a report about a record, or its removal         applyAllLocked, the watch of the log
+//	a transaction reserves or releases records      stageAcksLocked, ackReservedLocked, releaseReservedLocked
 //	progress to store, or a failure to store it     changedLocked, storeLocked
 //
-// A fence, a suspension and an unreadable log matter only when there is a record, which ends the rest. The position passes the
+// A fence, a suspension and an unreadable log matter only when a record is due, which ends the rest. The position passes the
 // records of other subjects when it is needed (passUnselectedLocked), and after passTime if it is stored.
 
 const (
@@ -94,14 +98,32 @@ func (w *logWatch) end() {
 	*w = logWatch{}
 }
 
-// mayRestLocked reports whether the members let the sender rest. Share sessions and the owners of partitions never do.
+// mayRestLocked reports whether a sender without work can rest. With open records, it first stores its progress, because each
+// acknowledgement would wake it until then, and saveAtRest would drop their deadline.
 func (s *sender) mayRestLocked() bool {
 	for _, m := range s.consumers {
-		if m.isShareSession || m.waiter == nil && (m.silent || m.left || m.receiver.Unconfirmed() > 0) {
+		if m.needsChecks() {
 			return false
 		}
 	}
-	return s.group.sharesRecords() && s.members.IsSettled()
+	return s.members.IsSettled() && (s.saving.due.IsZero() || s.openRecordsLocked() == 0)
+}
+
+// needsChecks reports whether a member keeps its sender from resting. A share session always does, because no event reports
+// that its broker has lost a partition. The group's lock must be held.
+func (m *Consumer) needsChecks() bool {
+	if m.isShareSession || m.revoked != 0 {
+		return true
+	}
+	return m.waiter == nil && (m.silent || m.left || m.receiver.Unconfirmed() > 0)
+}
+
+// needsChecksLocked reports whether a partition without a due record keeps its sender from resting. It does if open records, also
+// of other partitions, hold its records up, because their trim at another broker wakes no reader. Whether a member can get a
+// suspect depends on the time.
+func (p *sharedPartition) needsChecksLocked() bool {
+	isHeldUp := p.records.Next() < p.log.ReadBound() || p.records.HasWaitingKeys()
+	return isHeldUp || p.records.HasSuspects()
 }
 
 // passUnselectedLocked moves the position over the records for which the subjectWatch has not woken the sender. It does so only

@@ -215,7 +215,9 @@ func TestQueueRestsOnlyWhileItsMembersNeedNoChecks(t *testing.T) {
 		"confirmed":   {settings: sharing, want: true},
 		"unconfirmed": {settings: sharing, unconfirmed: 1},
 		"silent":      {settings: sharing, isSilent: true},
-		"owner":       {settings: ordered},
+
+		"owner":             {settings: ordered, want: true},
+		"unconfirmed owner": {settings: ordered, unconfirmed: 1},
 	}, func(f *fixture, row row) {
 		f.create(row.settings, "")
 		r := f.subscribePaced()
@@ -229,5 +231,107 @@ func TestQueueRestsOnlyWhileItsMembersNeedNoChecks(t *testing.T) {
 			f.publish("t.even")
 			f.expect("delivered", r.got, offsets{0, 1, 2, 3, 4, 5})
 		}
+	})
+}
+
+func TestConsumerWithOpenRecordsSleepsUntilTheirDeadlines(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.create(sharing+"ack_wait=20s", "{}")
+		r := f.subscribe()
+		f.report(Ack{Of: r.delivery(3), Kind: jetstream.Refused, Delay: 10 * time.Second})
+		f.ack(r, 0, 1, 2)
+		f.expectStored("3")
+		r.rounds = 0
+		f.pass(9 * time.Second)
+		f.expect("rounds", r.rounds, 0)
+		f.pass(time.Second)
+		f.expect("delivered after the delay", r.got[5:], offsets{3})
+		f.ack(r, 5)
+		r.rounds = 0
+		f.pass(8 * time.Second)
+		f.expect("rounds before the end of the ack wait", r.rounds, 0)
+		f.pass(2 * time.Second)
+		f.expect("delivered after the ack wait", r.got[5:], offsets{3, 4})
+	})
+}
+
+func TestOpenRecordsPreventTheRestOnlyIfTheyNeedChecks(t *testing.T) {
+	type row struct {
+		settings, consumer string
+		subscribe          func(*fixture) *fakeReceiver
+		want               bool
+	}
+	runRows(t, map[string]row{
+		"in flight":          {sharing, "{}", (*fixture).subscribe, true},
+		"at the limit":       {sharing + "max_ack_pending=5", "{}", (*fixture).subscribe, true},
+		"new records wait":   {sharing + "max_ack_pending=4", "{}", (*fixture).subscribe, false},
+		"keys wait":          {sharing + "order=key", "{}", (*fixture).subscribe, false},
+		"the window adapts":  {sharing, "", (*fixture).subscribePaced, false},
+		"in flight in order": {ordered, "", (*fixture).subscribePaced, true},
+	}, func(f *fixture, row row) {
+		f.create(row.settings, row.consumer)
+		row.subscribe(f)
+		f.pass(5 * checkEvery)
+		f.expect("at rest", f.group().sender.saving.isAtRest, row.want)
+	})
+}
+
+func TestEventsEndTheRestOfASenderWithOpenRecords(t *testing.T) {
+	type row struct {
+		settings, consumer string
+		event              func(*fixture, *fakeReceiver)
+		want               offsets
+	}
+	publish := func(f *fixture, _ *fakeReceiver) { f.publish("t.even") }
+	refuse := func(f *fixture, r *fakeReceiver) { f.report(Ack{Of: r.delivery(3), Kind: jetstream.Refused}) }
+	seek := func(f *fixture, _ *fakeReceiver) { f.apply(seekTo(4)) }
+	shortenWait := func(f *fixture, _ *fakeReceiver) { f.apply(alterTo("ack_wait=2s")) }
+	suspend := func(f *fixture, r *fakeReceiver) {
+		resume := f.c.Suspend()
+		publish(f, r)
+		resume()
+	}
+	runRows(t, map[string]row{
+		"new record":              {sharing, "{}", publish, offsets{5}},
+		"refusal":                 {sharing, "{}", refuse, offsets{3}},
+		"seek":                    {sharing, "{}", seek, offsets{4}},
+		"shorter ack wait":        {sharing, "{}", shortenWait, offsets{0, 1, 2, 3, 4}},
+		"suspension":              {sharing, "{}", suspend, offsets{5}},
+		"new record for an owner": {ordered, "", publish, offsets{5}},
+		"refusal by an owner":     {ordered, "", refuse, offsets{3, 4}},
+		"seek of an owner":        {ordered, "", seek, offsets{4}},
+	}, func(f *fixture, row row) {
+		f.create(row.settings, row.consumer)
+		r := f.subscribe()
+		f.pass(3 * checkEvery)
+		f.expect("at rest", f.group().sender.saving.isAtRest, true)
+		row.event(f, r)
+		f.settle()
+		f.expect("delivered", r.got[5:], row.want)
+	})
+}
+
+func TestConsumerWithAnOpenRecordStoresThatItHasPassedOtherSubjects(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.rest()
+		f.publish("t.rare")
+		f.pass(2 * checkEvery)
+		f.expect("at rest", f.group().sender.saving.isAtRest, true)
+		f.publish("t.other")
+		f.expectStored("8 9-10")
+	})
+}
+
+func TestSenderAtRestEmptiesItsCacheInTime(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.create(sharing+"ack_wait=1h", "{}")
+		r := f.subscribe()
+		f.report(Ack{Of: r.delivery(4), Kind: jetstream.Refused})
+		cache := &f.group().sender.partitionLocked(onlyPartition).cache
+		f.pass(cacheTime - time.Second)
+		f.expect("at rest", f.group().sender.saving.isAtRest, true)
+		f.expect("cached records", cache.Len(), 1)
+		f.pass(time.Second)
+		f.expect("cached records after cacheTime", cache.Len(), 0)
 	})
 }

@@ -53,7 +53,7 @@
 // holds the state of each record, and group.Consumers chooses the member. The outbox reports which records the socket
 // has accepted (outbox/receipt.go). With share=partitions the member is always the owner of the partition
 // (delivery_owner.go). group/pace.go adapts the window of a member to its speed, and group/suspects.go decides
-// whether a crash or timeout is the failure of a record. A consumer that has finished its records sleeps, also during
+// whether a crash or timeout is the failure of a record. A group without work sleeps until an event or a deadline, also during
 // publishes to other subjects (delivery_wake.go). Records that are delivered out of order are kept in memory (delivery_cache.go).
 //
 // Acknowledgements are matched with their records by runs (delivery_runs.go). A new run and the last delivery to a JetStream client are
