@@ -50,10 +50,12 @@ func (k *classicMembers) restoreLocked(saved *classicgroup.Record) {
 
 func (k *classicMembers) statusLocked() memberStatus {
 	n := k.state.Members()
-	return memberStatus{
-		protocol: "the Kafka classic protocol", active: n, total: n, generation: int64(k.state.Head().Generation),
-		used: k.used, detached: n > 0, assigned: maps.Keys(k.owners),
+	status := memberStatus{protocol: "the Kafka classic protocol", active: n, total: n, generation: int64(k.state.Head().Generation), used: k.used}
+	if n > 0 {
+		status.detached = true
+		status.assigned = maps.Keys(k.owners)
 	}
+	return status
 }
 
 func (k *classicMembers) subscribesLocked(topic string) bool { return k.state.Subscribes(topic) }

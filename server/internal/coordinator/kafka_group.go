@@ -3,6 +3,7 @@ package coordinator
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/rules/group"
@@ -146,17 +147,22 @@ type KafkaGroup struct {
 	IsQueue       bool   // it is no share group in the first place, although it may have a ShareState
 }
 
-// ListKafka describes all groups without their members. It reads no log.
-func (c *Coordinator) ListKafka(ctx context.Context) ([]KafkaGroup, *errcode.Error) {
+// ListKafka appends the descriptions of all groups to a list, without orphans and without members. It reads no log.
+func (c *Coordinator) ListKafka(ctx context.Context, list []KafkaGroup) ([]KafkaGroup, *errcode.Error) {
 	if err := c.Wait(ctx); err != nil {
 		return nil, err
 	}
-	groups := c.groups.listed()
-	all := make([]KafkaGroup, len(groups))
-	for i, g := range groups {
-		all[i] = g.describeKafka(false)
+	groups := c.groups.all()
+	list = slices.Grow(list, len(groups))
+	for _, g := range groups {
+		g.mu.Lock()
+		if !g.hasLostStreamLocked() {
+			list = append(list, KafkaGroup{})
+			g.describeKafkaLocked(&list[len(list)-1], false) // a local variable would be allocated for each group
+		}
+		g.mu.Unlock()
 	}
-	return all, nil
+	return list, nil
 }
 
 // DescribeKafka describes a group. Members of our own protocol look like Kafka's consumers.
@@ -165,17 +171,22 @@ func (c *Coordinator) DescribeKafka(ctx context.Context, name string) (KafkaGrou
 	if err != nil {
 		return KafkaGroup{}, err
 	}
-	return g.describeKafka(true), nil
-}
-
-func (g *Group) describeKafka(withMembers bool) KafkaGroup {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	d := KafkaGroup{Name: g.meta.Name, State: classicgroup.Empty}
+	var d KafkaGroup
+	g.describeKafkaLocked(&d, true)
+	return d, nil
+}
+
+// describeKafkaLocked fills in an empty description.
+func (g *Group) describeKafkaLocked(d *KafkaGroup, withMembers bool) {
+	d.Name = g.meta.Name
+	d.State = classicgroup.Empty
 	current := g.kinds.currentLocked()
+	isEmpty := current.statusLocked().total == 0
 	for _, kind := range g.kinds {
-		if kind == current || current.statusLocked().total == 0 { // an empty group shows what its last members left
-			kind.describeKafkaLocked(&d, withMembers)
+		if isEmpty || kind == current { // an empty group shows what its last members left
+			kind.describeKafkaLocked(d, withMembers)
 		}
 	}
 	if d.Type == "" && !g.meta.Transient {
@@ -189,5 +200,4 @@ func (g *Group) describeKafka(withMembers bool) KafkaGroup {
 		d.ShareState = g.shareStateLocked()
 		d.IsQueue = !g.isForShareConsumersLocked()
 	}
-	return d
 }

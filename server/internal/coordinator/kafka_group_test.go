@@ -76,3 +76,26 @@ func TestJoinKafkaReplacesOnlyStoppedMemberOfTheSameUser(t *testing.T) {
 		f.expect("response", codeOf(fault), row.want)
 	})
 }
+
+func TestListKafkaAppendsTheGroupsThatAreNoOrphans(t *testing.T) {
+	type row struct {
+		before func(*fixture)
+		want   []string
+	}
+	addConsumer := func(f *fixture) { f.create(sharing, "{}") }
+	runRows(t, map[string]row{
+		"no members":     {commitAt(1), []string{"earlier ", "t:g Empty"}},
+		"classic member": {addClassicMember, []string{"earlier ", "t:g Stable"}},
+		"consumer":       {addConsumer, []string{"earlier ", "t:g Empty"}},
+		"orphan":         {func(f *fixture) { f.apply(addConsumer, recreateTopic) }, []string{"earlier "}},
+	}, func(f *fixture, row row) {
+		f.apply(row.before)
+		list, fault := f.c.ListKafka(f.Context(), []KafkaGroup{{Name: "earlier"}})
+		f.must(fault)
+		var got []string
+		for _, g := range list {
+			got = append(got, g.Name+" "+string(g.State))
+		}
+		f.expect("groups", got, row.want)
+	})
+}

@@ -304,17 +304,20 @@ func (a groupAdmin) deleteOffsets(ctx context.Context, r DeleteOffsets) (classic
 }
 
 // ListKafkaGroups returns the groups that this broker runs and the client may describe, without their members.
-func (c *Client) ListKafkaGroups(ctx context.Context) (all []KafkaGroup, _ *errcode.Error) {
+func (c *Client) ListKafkaGroups(ctx context.Context) (all []KafkaGroup, err *errcode.Error) {
 	for _, coordPartition := range c.svc.opt.Groups.Partitions() {
 		if c.leads(coordPartition) {
-			some, err := coordPartition.Current().ListKafka(ctx)
+			all, err = coordPartition.Current().ListKafka(ctx, all)
 			if err != nil {
 				return nil, err
 			}
-			all = append(all, some...)
 		}
 	}
-	return slices.DeleteFunc(all, func(v KafkaGroup) bool { return !c.May(Describe, Group(v.Name)) }), nil
+	view := c.View()
+	if view.ShowsAll() {
+		return all, nil
+	}
+	return slices.DeleteFunc(all, func(v KafkaGroup) bool { return !view.ShowsGroup(v.Name) }), nil
 }
 
 // DescribeKafkaGroup returns a group with its members. The bytes of consumers name only topics that the client may describe.
