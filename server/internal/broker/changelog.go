@@ -57,3 +57,24 @@ func (tt *Table) NextChange() <-chan struct{} {
 	defer tt.mu.RUnlock()
 	return tt.changeLog.changed
 }
+
+// ChangeReader follows the changes of a Table. Its zero value is ready. It is not safe for concurrent use.
+type ChangeReader struct {
+	hasBegun               bool
+	creations, alterations uint64 // the counts of the two rings at the last call
+}
+
+// Next returns the names of the topics that were created, altered or deleted since the last call. A name may be repeated.
+// If isComplete is false, as in the first call, any topic may have changed. Call Table.NextChange before it to miss no change.
+func (r *ChangeReader) Next(tt *Table) (names []string, isComplete bool) {
+	tt.mu.RLock()
+	defer tt.mu.RUnlock()
+	created, creations, knowsCreated := tt.changeLog.createdOrDeleted.since(r.creations)
+	altered, alterations, knowsAltered := tt.changeLog.altered.since(r.alterations)
+	isComplete = r.hasBegun && knowsCreated && knowsAltered
+	*r = ChangeReader{true, creations, alterations}
+	if !isComplete {
+		return nil, false
+	}
+	return append(created, altered...), true
+}

@@ -3,6 +3,8 @@ package broker
 import (
 	"fmt"
 	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 )
 
 func TestNameRingReportsOverwrittenNames(t *testing.T) {
@@ -25,4 +27,22 @@ func TestNameRingReportsOverwrittenNames(t *testing.T) {
 			equal(t, name, got, row.seen+uint64(i))
 		}
 	}
+}
+
+func TestChangeReaderReturnsEachChangeOnceOrReportsAGap(t *testing.T) {
+	table := newTable(nil)
+	var changes ChangeReader
+	next := func() string { return fmt.Sprint(changes.Next(table)) }
+	deleted := putTopic(table, "deleted", setting.Topic{})
+	putTopic(table, "altered", setting.Topic{})
+	equal(t, "first call", next(), "[] false")
+	table.remove(deleted)
+	putTopic(table, "altered", setting.Topic{})
+	putTopic(table, "created", setting.Topic{})
+	equal(t, "three changes", next(), "[deleted created altered] true")
+	for range namesKept + 1 {
+		putTopic(table, "altered", setting.Topic{})
+	}
+	equal(t, "too many changes", next(), "[] false")
+	equal(t, "no change", next(), "[] true")
 }

@@ -14,9 +14,8 @@ import (
 type TopicSum struct {
 	runningsum.Sum[string]
 
-	mu                     sync.Mutex
-	hasBegun               bool
-	creations, alterations uint64 // the arguments for the next calls of Table.Changed and Table.Altered
+	mu      sync.Mutex
+	changes ChangeReader
 }
 
 // Follow marks the topics that have changed. Call it before Total. If it has to mark all topics, it also marks the results
@@ -24,18 +23,15 @@ type TopicSum struct {
 func (s *TopicSum) Follow(tt *Table, otherNames func() []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	created, creations, _, knowsCreated := tt.Changed(s.creations)
-	altered, alterations, knowsAltered := tt.Altered(s.alterations)
-	s.creations, s.alterations = creations, alterations
-	if !s.hasBegun || !knowsCreated || !knowsAltered {
-		s.hasBegun = true
+	names, isComplete := s.changes.Next(tt)
+	if !isComplete {
 		s.MarkAll()
-		created, altered = tt.Names(), nil
+		names = tt.Names()
 		if otherNames != nil {
-			altered = otherNames()
+			names = slices.Concat(names, otherNames())
 		}
 	}
-	for _, name := range slices.Concat(created, altered) {
+	for _, name := range names {
 		s.Mark(name)
 	}
 }
@@ -75,7 +71,7 @@ func (s *TopicSums) Use(scope Scope) (_ *TopicSum, release func()) {
 	}
 	if sum.scope != scope {
 		sum.scope = scope
-		sum.hasBegun = false // the sum has no other user, so this needs no lock
+		sum.changes = ChangeReader{} // the sum has no other user, so this needs no lock
 	}
 	sum.users++
 	s.all = append(s.all, sum)

@@ -17,8 +17,8 @@ func TestTopicSumsReuseOnlySumsThatAreNotInUse(t *testing.T) {
 	held, release := sums.Use(Scope{})
 	defer release()
 	first := use(ofAlice())
-	first.hasBegun = true
-	if use(ofAlice()) != first || first.hasBegun {
+	first.changes.hasBegun = true
+	if use(ofAlice()) != first || first.changes.hasBegun {
 		t.Error("after a change of the users, the sum of a user must begin again")
 	}
 	for id := range int32(2 * scopesKept) {

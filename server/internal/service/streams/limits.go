@@ -30,46 +30,17 @@ const limitsShare = 5
 // workqueue or interest stream, it also deletes the acknowledged messages and those beyond max_bytes. In the copy of a mirror,
 // it only looks for consumers that are used locally.
 func (s *Service) keepLimits() {
-	var limited []*broker.Topic
-	checked := make(map[string]string)    // what the limits depend on, by topic id
-	retryAt := make(map[string]time.Time) // after a failure or a long check, by topic id
-	followed := followedLogs{logs: make(map[*commitlog.Partition]bool), unread: make(chan struct{}, 1)}
-	defer followed.clear()
-	for version := uint64(0); ; {
+	limited := limitedStreams{byName: make(map[string]*limitedStream), unread: make(chan struct{}, 1)}
+	defer limited.clear()
+	for {
 		changed := s.broker.Topics().NextChange()
-		if now := s.broker.Topics().Version() + 1; now != version {
-			version, limited = now, limited[:0]
-			clear(checked)
-			clear(retryAt)
-			followed.clear()
+		if limited.update(s.broker.Topics()) {
 			s.queues.forget(s.broker)
-			for _, t := range s.broker.Topics().All() {
-				if len(t.Meta.Stream) > 0 && (hasLimits(t) || t.Set.Mirror != "") {
-					limited = append(limited, t)
-				}
-			}
 		}
-		for _, t := range limited {
-			if !s.runs(t) {
-				continue
-			}
-			if t.Set.Mirror != "" {
-				_ = s.groups.AdoptUsedConsumers(s.ctx, t.Meta.Name) // the next tick retries
-				continue
-			}
-			if s.broker.InCluster() {
-				followed.add(s.ctx, t)
-			}
-			switch state, begin := s.limitState(t), time.Now(); {
-			case checked[t.Meta.ID] == state || begin.Before(retryAt[t.Meta.ID]):
-			case s.applyLimits(s.ctx, t):
-				checked[t.Meta.ID] = state
-				retryAt[t.Meta.ID] = begin.Add(s.limitsPause(t, time.Since(begin)))
-			default:
-				retryAt[t.Meta.ID] = time.Now().Add(limitsRetry)
-			}
+		for _, stream := range limited.byName {
+			s.checkLimited(stream)
 		}
-		if len(limited) == 0 {
+		if len(limited.byName) == 0 {
 			select {
 			case <-changed:
 			case <-s.ctx.Done():
@@ -78,6 +49,83 @@ func (s *Service) keepLimits() {
 		if !backoff.AwaitTick(s.ctx, limitsEvery) {
 			return
 		}
+	}
+}
+
+// checkLimited applies the limits of a stream if that is due.
+func (s *Service) checkLimited(stream *limitedStream) {
+	t := stream.topic
+	if !s.runs(t) {
+		return
+	}
+	if t.Set.Mirror != "" {
+		_ = s.groups.AdoptUsedConsumers(s.ctx, t.Meta.Name) // the next tick retries
+		return
+	}
+	if s.broker.InCluster() {
+		stream.followed.add(s.ctx, t)
+	}
+	switch state, begin := s.limitState(t), time.Now(); {
+	case stream.checked == state || begin.Before(stream.retryAt):
+	case s.applyLimits(s.ctx, t):
+		stream.checked = state
+		stream.retryAt = begin.Add(s.limitsPause(t, time.Since(begin)))
+	default:
+		stream.retryAt = time.Now().Add(limitsRetry)
+	}
+}
+
+// limitedStream is what keepLimits remembers about one version of a topic.
+type limitedStream struct {
+	topic    *broker.Topic
+	checked  string    // the result of limitState at the last successful check
+	retryAt  time.Time // the end of the pause after a failure or a long check
+	followed followedLogs
+}
+
+// limitedStreams has the streams that keepLimits checks.
+type limitedStreams struct {
+	byName  map[string]*limitedStream
+	changes broker.ChangeReader
+	unread  chan struct{} // see followedLogs
+}
+
+// update replaces the streams whose topics have changed, so that only these are checked again. It reports whether any topic
+// may have changed.
+func (all *limitedStreams) update(topics *broker.Table) bool {
+	names, isComplete := all.changes.Next(topics)
+	if !isComplete {
+		all.clear()
+		for _, t := range topics.All() {
+			all.add(t)
+		}
+	}
+	for _, name := range names {
+		all.remove(name)
+		if t := topics.Lookup([]byte(name)); t != nil {
+			all.add(t)
+		}
+	}
+	return !isComplete || len(names) > 0
+}
+
+// add adds a topic if keepLimits has work with it.
+func (all *limitedStreams) add(t *broker.Topic) {
+	if len(t.Meta.Stream) > 0 && (hasLimits(t) || t.Set.Mirror != "") {
+		all.byName[t.Meta.Name] = &limitedStream{topic: t, followed: followedLogs{logs: make(map[*commitlog.Partition]bool), unread: all.unread}}
+	}
+}
+
+func (all *limitedStreams) remove(name string) {
+	if stream := all.byName[name]; stream != nil {
+		stream.followed.clear()
+		delete(all.byName, name)
+	}
+}
+
+func (all *limitedStreams) clear() {
+	for name := range all.byName {
+		all.remove(name)
 	}
 }
 

@@ -169,3 +169,22 @@ func TestHasGapsOnlyIfAFinishedJobFollowsAnOpenOne(t *testing.T) {
 		expect(t, "acknowledged "+acked, f.s.hasGaps(t.Context(), f.topic(), all[0]), want)
 	}
 }
+
+func TestLimitedStreamsAreReplacedOnlyAfterTheirOwnChanges(t *testing.T) {
+	f := withStream(t, workQueue, "")
+	topics := f.s.broker.Topics()
+	limited := limitedStreams{byName: make(map[string]*limitedStream)}
+	expect(t, "first update", limited.update(topics), true)
+	first := limited.byName["S"]
+	expect(t, "no change", limited.update(topics), false)
+
+	for name, retention := range map[string]string{"log": retentionLimits, "queue": retentionWork} {
+		_, _, fault := f.s.CreateStream(t.Context(), f.local, StreamConfig{Name: name, Retention: retention})
+		f.must(fault)
+	}
+	expect(t, "creations", []any{limited.update(topics), len(limited.byName), limited.byName["S"] == first}, "[true 2 true]")
+
+	f.must(faultIn(f.s.UpdateStream(t.Context(), f.local, streamOf(t, workQueue+`,"max_msgs":1`))))
+	f.must(f.s.DeleteStream(t.Context(), f.local, "queue"))
+	expect(t, "update and deletion", []any{limited.update(topics), len(limited.byName), limited.byName["S"].topic == f.topic()}, "[true 1 true]")
+}

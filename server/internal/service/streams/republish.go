@@ -53,20 +53,17 @@ func (r *Role) runRepublishers() {
 		}
 	}
 	topics := r.opt.Broker.Topics()
-	var creations, alterations uint64
-	for isFirst := true; ; isFirst = false {
-		created, nextCreation, changed, knowsCreated := topics.Changed(creations)
-		altered, nextAlteration, knowsAltered := topics.Altered(alterations)
-		creations, alterations = nextCreation, nextAlteration
-		if isFirst || !knowsCreated || !knowsAltered {
+	var changes broker.ChangeReader
+	for {
+		changed := topics.NextChange()
+		names, isComplete := changes.Next(topics)
+		if !isComplete {
 			for _, t := range topics.All() {
 				start(t)
 			}
 		}
-		for _, names := range [...][]string{created, altered} {
-			for _, name := range names {
-				start(topics.Lookup([]byte(name)))
-			}
+		for _, name := range names {
+			start(topics.Lookup([]byte(name)))
 		}
 		select {
 		case <-changed:
