@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/admin/request"
+	"github.com/trunkline-mq/trunkline/internal/rules/access"
 	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -417,18 +418,40 @@ const subjectsCounted = 1_000_000
 // Topics returns the sorted names of the topics that store a subject or pattern, or of all if it is empty. It leaves out
 // those that the client may not describe. address.Fold gives their names as streams. The result must not be modified.
 func (s *Service) Topics(c *service.Client, subject string) (names []string) {
+	topics := s.broker.Topics()
+	query := listQuery{topics.Version(), c.View(), subject} // the version is read before the topics
+	if subject == "" && query.view.ShowsAll() {
+		return topics.Names()
+	}
+	if last := s.role.lastList.Load(); last != nil && last.query == query {
+		return last.names
+	}
 	if subject == "" {
-		names = s.broker.Topics().Names()
+		names = slices.Clone(topics.Names())
 	} else {
-		for _, t := range s.broker.Topics().Storing(subject) {
+		for _, t := range topics.Storing(subject) {
 			names = append(names, t.Meta.Name)
 		}
 	}
-	view := c.View()
-	if view.ShowsAll() {
-		return names
+	isLookup := len(names) <= 1
+	names = slices.DeleteFunc(names, func(name string) bool { return !query.view.ShowsStream(name) })
+	if !isLookup {
+		s.role.lastList.Store(&topicList{query, names})
 	}
-	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !view.ShowsStream(name) })
+	return names
+}
+
+// listQuery has everything on which a result of Topics depends.
+type listQuery struct {
+	version uint64 // see broker.Table.Version
+	view    access.View
+	subject string
+}
+
+// topicList is a result of Topics. It is kept, because a client requests each of its pages separately.
+type topicList struct {
+	query listQuery
+	names []string
 }
 
 // DeleteStream deletes a stream and its consumers.

@@ -62,3 +62,24 @@ func TestStreamSettingsKeepRetentionAndDurability(t *testing.T) {
 	}
 	expect(t, "max_bytes of two partitions", configOf(withStream(t, `"max_bytes":1000,`+twoPartitions, "").topic()).MaxBytes, 1000)
 }
+
+func TestTopicsAreSelectedAgainOnlyAfterAChangeOfTopicsOrRules(t *testing.T) {
+	f := withStream(t, "", "")
+	create := func(name string) {
+		_, _, fault := f.s.CreateStream(t.Context(), f.local, StreamConfig{Name: name, Subjects: []string{name + ".*"}})
+		f.must(fault)
+	}
+	create("T")
+	alice := f.allow("describe topic:S, describe topic:U")
+	first := f.s.Topics(alice, "")
+	expect(t, "first page", first, "[S]")
+	expect(t, "lookup", f.s.Topics(f.local, "T.a"), "[T]")
+	expect(t, "the next page shares the names", &f.s.Topics(alice, "")[0] == &first[0], true)
+	create("U")
+	expect(t, "after a creation", f.s.Topics(alice, ""), "[S U]")
+	alice = f.allow("describe topic:T")
+	expect(t, "after a change of rules", f.s.Topics(alice, ""), "[T]")
+	expect(t, "by subject", f.s.Topics(alice, "*.a"), "[T]")
+	expect(t, "another user", f.s.Topics(f.local, "*.a"), "[S T U]")
+	expect(t, "all", f.s.Topics(f.local, ""), "[S T U]")
+}

@@ -38,6 +38,7 @@ type Role struct {
 	stop        chan struct{} // closed by Close
 	tasks       taskset.Set
 	lastCourier atomic.Uint64
+	lastList    atomic.Pointer[topicList]
 	tallies     tallies
 	sums        sums
 	advisories  *advisories
