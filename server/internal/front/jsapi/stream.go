@@ -75,16 +75,25 @@ func (c call) streamInfo(ctx context.Context) (any, *streams.Fault) {
 	if ask.Filter == "" {
 		return info, fault
 	}
-	all := info.State.Subjects
-	part, names := cut(slices.Sorted(maps.Keys(all)), ask.Offset, subjectsLimit)
-	info.State.Subjects = make(map[string]int64, len(names))
-	for _, name := range names {
-		info.State.Subjects[name] = all[name]
-	}
+	var part page
+	part, info.State.Subjects = cutSubjects(info.State.Subjects, ask.Offset, subjectsLimit)
 	return struct {
 		page
 		streams.StreamInfo
 	}{part, info}, fault
+}
+
+// cutSubjects works like cut for the subjects in the order of their names. It sorts them only if the page lacks some.
+func cutSubjects(all map[string]int64, offset, limit int) (page, map[string]int64) {
+	if offset <= 0 && len(all) <= limit {
+		return page{Total: len(all), Limit: limit}, all
+	}
+	part, names := cut(slices.Sorted(maps.Keys(all)), offset, limit)
+	some := make(map[string]int64, len(names))
+	for _, name := range names {
+		some[name] = all[name]
+	}
+	return part, some
 }
 
 // topics returns the page of topics that a request selects.

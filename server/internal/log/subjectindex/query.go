@@ -23,7 +23,7 @@ func (x *Index) Count(ctx context.Context, patterns []string, latest *Latest, fr
 func (x *Index) Subjects(ctx context.Context, pattern string, limit int) (map[string]int64, error) {
 	f := subjectlist.NewFilter([]string{pattern})
 	for {
-		numbers := make(map[string]int) // of subjects; a lookup allocates nothing
+		all := make(map[string]int64) // has indexes of counts at first, because only a lookup allocates no key
 		var counts []int64
 		start := x.start()
 		err := x.each(ctx, f, x.part.Removed(), func(s span, subject []byte, records []uint32) bool {
@@ -31,12 +31,12 @@ func (x *Index) Subjects(ctx context.Context, pattern string, limit int) (map[st
 			if len(subject) == 0 || n == 0 {
 				return true
 			}
-			i, known := numbers[string(subject)]
+			i, known := all[string(subject)]
 			switch {
 			case known:
 				counts[i] += n
 			case len(counts) < limit:
-				numbers[string(subject)] = len(counts)
+				all[string(subject)] = int64(len(counts))
 				counts = append(counts, n)
 			}
 			return true
@@ -44,8 +44,7 @@ func (x *Index) Subjects(ctx context.Context, pattern string, limit int) (map[st
 		if errors.Is(err, errMoved) {
 			continue
 		}
-		all := make(map[string]int64, len(counts))
-		for subject, i := range numbers {
+		for subject, i := range all {
 			all[subject] = counts[i]
 		}
 		return all, err
