@@ -169,3 +169,19 @@ func (t *Topic) Damage(id partition.ID) (_ record.Offset, found bool) {
 	}
 	return t.state.replicas.Damage(catalog.PartID{TopicID: t.Meta.ID, Partition: int(id)})
 }
+
+// MovingTopics returns the topics of Table.All in which a partition has a pending move, in no particular order. It does not
+// visit the other topics.
+func (b *Broker) MovingTopics() (all []*Topic) {
+	if !b.InCluster() {
+		return nil
+	}
+	isListed := make(map[string]bool)
+	for _, id := range b.peers.cluster.Replicas().Moving() {
+		if t := b.topics.LookupID(id.TopicID); t != nil && !isListed[id.TopicID] {
+			isListed[id.TopicID] = true
+			all = append(all, t)
+		}
+	}
+	return all
+}

@@ -44,8 +44,9 @@ type assignments struct {
 
 	mu        sync.Mutex
 	all       map[catalog.PartID]noted
-	changes   uint64    // number of the newest change
-	noticed   time.Time // when that change has arrived
+	moving    map[catalog.PartID]bool // the keys of all whose assignments have a target
+	changes   uint64                  // number of the newest change
+	noticed   time.Time               // when that change has arrived
 	led       changeCount
 	truncated func(topicID string) // see Manager.OnTruncation; may be nil
 	queue     []proposal           // a few per partition at most, because each proposer waits for its last one
@@ -58,7 +59,16 @@ type noted struct {
 }
 
 func newAssignments(store func(context.Context) (metadata.Store, error), changed func(catalog.PartID), log *slog.Logger) *assignments {
-	return &assignments{store: store, changed: changed, log: log, due: make(wake.Signal, 1), all: make(map[catalog.PartID]noted)}
+	return &assignments{
+		store: store, changed: changed, log: log, due: make(wake.Signal, 1), all: make(map[catalog.PartID]noted), moving: make(map[catalog.PartID]bool),
+	}
+}
+
+// listMoving returns the partitions whose assignments have a target, in no particular order.
+func (s *assignments) listMoving() []catalog.PartID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Keys(s.moving))
 }
 
 func (s *assignments) get(id catalog.PartID) (catalog.Assignment, bool) {
@@ -106,6 +116,10 @@ func (s *assignments) note(id catalog.PartID, a catalog.Assignment) {
 		s.changes = s.changes + 1
 		s.noticed = time.Now()
 		s.all[id] = noted{a, s.changes}
+		delete(s.moving, id)
+		if a.Target != nil {
+			s.moving[id] = true
+		}
 	}
 	s.mu.Unlock()
 	if assigned := s.assigned.Load(); isNew && assigned != nil {
@@ -138,8 +152,13 @@ func (s *assignments) forget(id catalog.PartID, at metadata.Revision) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.all[id].Revision <= at {
-		delete(s.all, id)
+		s.removeLocked(id)
 	}
+}
+
+func (s *assignments) removeLocked(id catalog.PartID) {
+	delete(s.all, id)
+	delete(s.moving, id)
 }
 
 // load reads all assignments.
@@ -157,10 +176,11 @@ func (s *assignments) load(ctx context.Context, store metadata.Store) (metadata.
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.all, func(id catalog.PartID, a noted) bool {
-		_, exists := all[id]
-		return !exists && a.Revision <= revision
-	})
+	for id, a := range s.all {
+		if _, exists := all[id]; !exists && a.Revision <= revision {
+			s.removeLocked(id)
+		}
+	}
 	return revision, nil
 }
 

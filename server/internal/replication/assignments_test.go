@@ -189,3 +189,37 @@ func TestChangeOfADeletedPartitionBlocksNoOtherWhileLoadsFail(t *testing.T) {
 		t.Error("the change has needed a read of all assignments")
 	}
 }
+
+func TestListMovingFollowsTheTargetsOfAssignments(t *testing.T) {
+	s, store := startWriter(t, 1)
+	id := catalog.PartID{TopicID: "deleted"}
+	note := func(revision metadata.Revision, target []int32) {
+		a := catalog.Alone(1, 0, 1)
+		a.Revision = revision
+		a.Target = target
+		s.note(id, a)
+	}
+	load := func() {
+		if _, err := s.load(t.Context(), store); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, step := range []struct {
+		name   string
+		change func()
+		want   int
+	}{
+		{"a move begins", func() { note(1, []int32{2}) }, 1},
+		{"an old assignment arrives", func() { note(1, nil) }, 1},
+		{"the move ends", func() { note(2, nil) }, 0},
+		{"another move begins", func() { note(3, []int32{2}) }, 1},
+		{"the assignment is deleted", func() { s.forget(id, 3) }, 0},
+		{"it arrives again", func() { note(1, []int32{2}) }, 1},
+		{"the store lacks it", load, 0},
+	} {
+		step.change()
+		if got := s.listMoving(); len(got) != step.want {
+			t.Errorf("%s: %v are moving", step.name, got)
+		}
+	}
+}

@@ -288,6 +288,9 @@ func (m *Manager) Assignment(id catalog.PartID) (catalog.Assignment, bool) {
 	return m.assignments.get(id)
 }
 
+// Moving returns the partitions for which Assignment returns a target, in no particular order. Their topics may be deleted.
+func (m *Manager) Moving() []catalog.PartID { return m.assignments.listMoving() }
+
 // OnTruncation sets the function that is called after each unclean election. It must not block.
 func (m *Manager) OnTruncation(call func(topicID string)) {
 	m.assignments.mu.Lock()

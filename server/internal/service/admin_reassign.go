@@ -34,7 +34,11 @@ type Refusals map[partition.ID]*errcode.Error
 
 // listReassignments returns the pending moves, ordered by topic and partition.
 func (a topicAdmin) listReassignments(_ context.Context, r ListReassignments) (all []Reassignment, _ *errcode.Error) {
-	for _, t := range a.namedTopics(r.Topics) {
+	topics := a.broker.MovingTopics()
+	if r.Topics != nil {
+		topics = a.namedTopics(r.Topics)
+	}
+	for _, t := range topics {
 		for id := range partition.ID(t.Meta.Partitions) {
 			if assigned, _ := t.Assignment(int(id)); assigned.Target != nil {
 				removing := withoutBrokers(assigned.Replicas, assigned.Target)
