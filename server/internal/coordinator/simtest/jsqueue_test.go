@@ -105,3 +105,49 @@ func TestNewConsumerWithAFilterGetsOnlyOpenJobs(t *testing.T) {
 		})
 	}
 }
+
+func TestLateNakAfterACrashDoesNotReopenADeletedMessage(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		brokers := sim.Start(t, scenario.Options(3)).Brokers
+		js, err := scenario.NewJetStream(scenario.DialNATS(t, brokers[0]))
+		scenario.Must(t, err)
+		made, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "W", Subjects: []string{"w.*"}, Replicas: 3})
+		scenario.Must(t, err)
+		for range 3 {
+			_, err = js.Publish(t.Context(), "w.a", nil)
+			scenario.Must(t, err)
+		}
+		c, err := made.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "c"})
+		scenario.Must(t, err)
+		var second jetstream.Msg
+		for range 2 {
+			second, err = c.Next(jetstream.FetchMaxWait(harness.Patience))
+			scenario.Must(t, err)
+		}
+		old := scenario.Coordinator(t, brokers, "W:c")
+		old.Kill()
+		nc := scenario.DialNATS(t, brokers[(slices.Index(brokers, old)+1)%len(brokers)])
+		js, err = scenario.NewJetStream(nc)
+		scenario.Must(t, err)
+		harness.Eventually(t, "the other brokers delete the second message", func() bool {
+			made, err = js.Stream(t.Context(), "W")
+			return err == nil && made.DeleteMsg(t.Context(), 2) == nil
+		})
+		harness.Eventually(t, "another broker runs the consumer", func() bool {
+			c, err = js.Consumer(t.Context(), "W", "c")
+			return err == nil
+		})
+		_, err = nc.Request(second.Reply(), []byte(`-NAK {"delay":3600000000000}`), harness.Patience)
+		scenario.Must(t, err)
+		for range 2 {
+			m, err := c.Next(jetstream.FetchMaxWait(harness.Patience))
+			scenario.Must(t, err)
+			scenario.Must(t, m.DoubleAck(t.Context()))
+		}
+		info, err := c.Info(t.Context())
+		scenario.Must(t, err)
+		if info.NumAckPending != 0 || info.NumPending != 0 {
+			t.Errorf("%d messages are unacknowledged and %d pending, want none", info.NumAckPending, info.NumPending)
+		}
+	})
+}
