@@ -141,7 +141,7 @@ func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result ba
 	if result.Refused || fault != nil {
 		return result, fault
 	}
-	c.env.changes.Add(1)
+	g.countChange()
 	if s := c.env.streams.Load(); s != nil && isConsumer {
 		(*s).Imported(g.consumer())
 	}

@@ -28,6 +28,9 @@ type Streams interface {
 	// Acknowledged reports that the progress of a group in a topic is stored. It must not block, and calls answer unless
 	// the term ends.
 	Acknowledged(topic string, answer func())
+	// ReadingChanged reports that the Reading of one of a topic's consumers may have changed. The group may be locked, so it
+	// must not block.
+	ReadingChanged(topic string)
 	// Imported reports a consumer that was restored from a backup.
 	Imported(StreamConsumer)
 	// ReadersChange is called before a group of a topic is created or deleted, or gets another filter. Acknowledged

@@ -122,9 +122,6 @@ func (c *Coordinator) Close() {
 	c.env.tasks.Close()
 }
 
-// Changes counts changes of groups and their positions. While it is the same, so is every Reading.
-func (c *Coordinator) Changes() uint64 { return c.env.changes.Load() }
-
 // Transactions returns the transactional ids of the coordinator partition, when they are loaded.
 func (c *Coordinator) Transactions(ctx context.Context) (*txnrun.Runner, *errcode.Error) {
 	return c.transactions, c.Wait(ctx)

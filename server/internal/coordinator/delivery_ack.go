@@ -293,7 +293,7 @@ type Acks struct {
 // Start prepares for more acknowledgements like a, which has the group's full name and was just applied. subject is the
 // reply subject.
 func (k *Acks) Start(c *Coordinator, subject []byte, a *Ack) {
-	changes := c.Changes()
+	changes := c.env.changes.Load()
 	g := c.groups.get(a.Of.Group)
 	k.changes = changes
 	k.group = g

@@ -110,6 +110,7 @@ func (s *sender) answerAcks(waiting []func(*errcode.Error), err *errcode.Error) 
 
 func (s *sender) storeLocked(e entry.Entry, done func(*errcode.Error)) {
 	if s.group.meta.Volatile {
+		s.group.reportReading()
 		if done != nil {
 			s.group.env.tasks.Go(func() { done(nil) }) // without the group's lock, as below
 		}

@@ -318,6 +318,7 @@ func (s *sender) findWorkLocked(now time.Time) (work []*sharedPartition, next ti
 	isQuiet = ready
 	var unclaimed []*sharedPartition
 	room := !g.dispatch.isFullLocked(s)
+	awaitsRoom := s.awaitsRoomLocked()
 	for _, p := range s.parts.list {
 		if p.log == nil {
 			isQuiet = false
@@ -325,7 +326,7 @@ func (s *sender) findWorkLocked(now time.Time) (work []*sharedPartition, next ti
 		}
 		s.watchLocked(p)
 		_, _, ok := s.nextLocked(p)
-		isQuiet = isQuiet && !ok && s.isCheckedLocked(p) && !p.needsChecksLocked()
+		isQuiet = isQuiet && !ok && s.isCheckedLocked(p) && !p.needsChecksLocked(awaitsRoom)
 		ok = ok && !s.topics.skipsKeptLocked(p.name.Topic) // the group keeps its progress there, for a promotion of the copy
 		idle = idle && !ok
 		canSend := ok && ready && room && s.ownerHasRoomLocked(p)

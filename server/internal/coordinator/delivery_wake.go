@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,8 +15,8 @@ import (
 // A sender watches its logs, so each publish wakes it. A consumer whose filter rarely matches shares a subjectWatch with
 // the others instead, which wakes it only for its own subjects.
 //
-// A sender checks its members and partitions every second, unless it is at rest: no record waits for a delivery, and its
-// members need no checks. Then only the following events concern it, and each of them wakes it.
+// A sender checks its members and partitions every second, unless it is at rest: no record is due, and its members
+// and partitions need no checks. Then only the following events concern it, and each of them wakes it.
 //
 //	a new record, a truncation or a new leader      the watch of the log, or the subjectWatch
 //	a request, a subscriber, or a lifted refusal    Consumer.Progress
@@ -88,6 +89,9 @@ func (s *sender) watchLocked(p *sharedPartition) {
 	}
 	log.Watch(s.wake)
 	p.watch.stop = func() { log.Unwatch(s.wake) }
+	if p.records.Open() > 0 && s.isFullLocked() { // a trim since updateLocked has not woken the goroutine
+		s.signal()
+	}
 }
 
 // end ends the watch, if there is one.
@@ -119,11 +123,20 @@ func (m *Consumer) needsChecks() bool {
 }
 
 // needsChecksLocked reports whether a partition without a due record keeps its sender from resting. It does if open records, also
-// of other partitions, hold its records up, because their trim at another broker wakes no reader. Whether a member can get a
-// suspect depends on the time.
-func (p *sharedPartition) needsChecksLocked() bool {
-	isHeldUp := p.records.Next() < p.log.ReadBound() || p.records.HasWaitingKeys()
-	return isHeldUp || p.records.HasSuspects()
+// of other partitions, hold its new records up, unless awaitsRoomLocked is true. Whether a member can get a suspect depends on
+// the time.
+func (p *sharedPartition) needsChecksLocked(awaitsRoom bool) bool {
+	isHeldUp := p.records.Next() < p.log.ReadBound() && !awaitsRoom
+	return isHeldUp || p.records.HasWaitingKeys() || p.records.HasSuspects()
+}
+
+// awaitsRoomLocked reports whether a consumer is at max_ack_pending, and the end of each open record will wake it. A trim at
+// another broker or in the S3 bucket may wake no reader.
+func (s *sender) awaitsRoomLocked() bool {
+	mayMissTrim := func(p *sharedPartition) bool {
+		return p.records.Open() > 0 && (p.log == nil || p.log.IsRemote() || p.log.IsTiered())
+	}
+	return s.isFullLocked() && !slices.ContainsFunc(s.parts.list, mayMissTrim)
 }
 
 // passUnselectedLocked moves the position over the records for which the subjectWatch has not woken the sender. It does so only

@@ -264,7 +264,7 @@ func TestOpenRecordsPreventTheRestOnlyIfTheyNeedChecks(t *testing.T) {
 	runRows(t, map[string]row{
 		"in flight":          {sharing, "{}", (*fixture).subscribe, true},
 		"at the limit":       {sharing + "max_ack_pending=5", "{}", (*fixture).subscribe, true},
-		"new records wait":   {sharing + "max_ack_pending=4", "{}", (*fixture).subscribe, false},
+		"new records wait":   {sharing + "max_ack_pending=4", "{}", (*fixture).subscribe, true},
 		"keys wait":          {sharing + "order=key", "{}", (*fixture).subscribe, false},
 		"the window adapts":  {sharing, "", (*fixture).subscribePaced, false},
 		"in flight in order": {ordered, "", (*fixture).subscribePaced, true},
@@ -333,5 +333,60 @@ func TestSenderAtRestEmptiesItsCacheInTime(t *testing.T) {
 		f.expect("cached records", cache.Len(), 1)
 		f.pass(time.Second)
 		f.expect("cached records after cacheTime", cache.Len(), 0)
+	})
+}
+
+func TestEventsEndTheRestOfAConsumerAtItsLimit(t *testing.T) {
+	type row struct {
+		event func(*fixture, *fakeReceiver)
+		want  offsets
+	}
+	report := func(kind jetstream.AckKind) func(*fixture, *fakeReceiver) {
+		return func(f *fixture, r *fakeReceiver) { f.report(Ack{Of: r.delivery(1), Kind: kind}) }
+	}
+	trim := func(f *fixture, _ *fakeReceiver) {
+		f.apply(trimTo(1))
+		f.topic.log.Wake()
+	}
+	runRows(t, map[string]row{
+		"new record":      {func(f *fixture, _ *fakeReceiver) { f.publish("t.even") }, nil},
+		"acknowledgement": {func(f *fixture, r *fakeReceiver) { f.ack(r, 1) }, offsets{2}},
+		"termination":     {report(jetstream.Terminated), offsets{2}},
+		"refusal":         {report(jetstream.Refused), offsets{1}},
+		"higher limit":    {func(f *fixture, _ *fakeReceiver) { f.apply(alterTo("max_ack_pending=4")) }, offsets{2, 3}},
+		"trim":            {trim, offsets{2}},
+		"ack wait":        {func(f *fixture, _ *fakeReceiver) { f.pass(5 * time.Second) }, offsets{0, 1}},
+	}, func(f *fixture, row row) {
+		f.create(sharing+"max_ack_pending=2 ack_wait=20s", "{}")
+		r := f.subscribe()
+		r.rounds = 0
+		f.pass(15 * time.Second)
+		f.expect("rounds", r.rounds, 0)
+		row.event(f, r)
+		f.settle()
+		f.expect("delivered", r.got[2:], row.want)
+	})
+}
+
+func TestTrimOfOpenRecordsMakesRoomForTheRecordsOfAnotherPartition(t *testing.T) {
+	type row struct {
+		place    func(*fixture)
+		isAtRest bool
+	}
+	runRows(t, map[string]row{"local log": {nothing, true}, "remote log": {leadElsewhere, false}}, func(f *fixture, row row) {
+		f.apply(row.place)
+		f.create(sharing+"max_ack_pending=5", "{}")
+		r := f.subscribe()
+		f.pass(2 * checkEvery)
+		f.expect("at rest without waiting records", f.group().sender.saving.isAtRest, true)
+		f.growTopic(2) // the first partition has only open records, and the second only waiting ones
+		f.pass(2 * checkEvery)
+		f.expect("at rest", f.group().sender.saving.isAtRest, row.isAtRest)
+		f.apply(trimTo(2))
+		if !f.topic.log.IsRemote() {
+			f.topic.log.Wake()
+		}
+		f.pass(checkEvery)
+		f.expect("delivered", r.got[5:], offsets{2, 3})
 	})
 }

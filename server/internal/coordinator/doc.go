@@ -96,7 +96,7 @@
 // # Lock order
 //
 //   - Group.admin, held during changes of the metadata → deadLetters.box, held while letters are stored or redriven →
-//     groupCore.mu → statelog.Log.queueMu, outbox.Outbox.mu or subjectWatches.mu
+//     groupCore.mu → statelog.Log.queueMu, outbox.Outbox.mu, subjectWatches.mu or streams.changedTopics.mu
 //   - loader.mu or Group.admin → registry.mu → groupCore.mu
 //   - changeStamps.mu → registry.mu
 //   - kafkaMembers.storing → groupCore.mu

@@ -36,12 +36,14 @@ type environment struct {
 	watches   subjectWatches
 	ctx       context.Context // ends with the term, or with Close
 	tasks     taskset.Set
-	changes   atomic.Uint64           // see Coordinator.Changes
+	changes   atomic.Uint64           // counts the changes of all groups and their positions
 	streams   atomic.Pointer[Streams] // nil: SetStreams was not called
 
 	groupBytes  atomic.Int64 // estimated memory of all groups, see room.go
 	suspensions atomic.Int32 // calls of Coordinator.Suspend that were not resumed
 	gatherers   atomic.Int32 // Acks that have acknowledgements to flush
+
+	unboundChanges atomic.Uint64 // see Coordinator.UnboundChanges
 
 	describeTransaction DescribeTransaction
 }

@@ -102,6 +102,22 @@ func (r *memoryReader) Next(_ context.Context, end record.Offset) (record.Batch,
 func (r *memoryReader) Offset() record.Offset { return r.next }
 func (*memoryReader) Idle()                   {}
 
+// remoteLog is a memoryLog at another broker.
+type remoteLog struct {
+	*memoryLog
+	commitlog.Uplink
+}
+
+func (remoteLog) Forward(commitlog.Forwarded, func(commitlog.Answer)) {}
+func (remoteLog) Refresh(context.Context) error                       { return nil }
+func (remoteLog) RefreshAt(context.Context, record.Offset) error      { return nil }
+func (l remoteLog) Opened() (record.Offset, bool)                     { return l.End(), true }
+func (l remoteLog) EndAt(time.Time) record.Offset                     { return l.End() }
+func (l remoteLog) Bind(p *commitlog.Partition)                       { p.Moved(l.End()) }
+func (remoteLog) Away() error                                         { return nil }
+func (remoteLog) Follow(bool)                                         {}
+func (remoteLog) Close(context.Context) error                         { return nil }
+
 // fakeTopic has one partition. It is the topicFinder and the logAccess of a server without other topics. Tests change
 // it only while all other goroutines wait.
 type fakeTopic struct {

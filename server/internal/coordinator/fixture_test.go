@@ -226,6 +226,13 @@ func failMetadata(f *fixture)        { f.store.failure = errors.New("the metadat
 func refuseReadersChange(f *fixture) { f.partition.readersFault = errRefused }
 func makeWorkQueue(f *fixture)       { f.topic.Meta.Stream = []byte(`{"config":{"retention":"workqueue"}}`) }
 
+// leadElsewhere makes another broker the leader of the topic, which no group may have used yet.
+func leadElsewhere(f *fixture) {
+	log := commitlog.OpenRemote(f.topic.log.Name, remoteLog{memoryLog: f.topic.records}, commitlog.Options{Logger: slog.New(slog.DiscardHandler)})
+	f.Cleanup(func() { log.Close(errShuttingDown) })
+	f.topic.log = log
+}
+
 func trimTo(start record.Offset) func(*fixture) {
 	return func(f *fixture) { f.topic.records.locked(func() { f.topic.records.start = start }) }
 }

@@ -30,8 +30,8 @@ type streamIndex struct {
 	perID    map[string]int    // counts the values of topicIDs
 }
 
-// streamOf returns the topic of a consumer, and false for another group.
-func streamOf(g *Group) (topic string, ok bool) {
+// stream returns the topic of a consumer, and false for another group.
+func (g *groupCore) stream() (topic string, ok bool) {
 	topic, ok = g.progress.fixedPattern()
 	return topic, ok && !address.HasWildcard(topic)
 }
@@ -55,7 +55,7 @@ func (x *groupIndex) add(g *Group) {
 	if g.set.Records.DeadLetter != "" {
 		put(&x.withLetters, g, true)
 	}
-	topic, ok := streamOf(g)
+	topic, ok := g.stream()
 	if !ok {
 		put(&x.unbound, g, true)
 		g.markUnindexedLocked()
@@ -78,7 +78,7 @@ func (x *groupIndex) remove(g *Group) {
 	delete(x.withLetters, g)
 	delete(x.unbound, g)
 	x.used.set(g, nil)
-	if topic, ok := streamOf(g); ok {
+	if topic, ok := g.stream(); ok {
 		x.streams[topic].remove(g)
 		if len(x.streams[topic].patterns) == 0 {
 			delete(x.streams, topic)

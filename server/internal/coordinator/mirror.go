@@ -221,7 +221,7 @@ func (g *Group) follow(from *backup.Group, stored chan<- *errcode.Error) (differ
 		g.delivery.seekLocked(moved)
 		g.positions.changed = true
 		g.positions.followed++
-		g.env.changes.Add(1)
+		g.countChange()
 	}
 	change := g.positions.followed
 	if g.positions.followedStored.Load() == change {

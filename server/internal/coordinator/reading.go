@@ -22,6 +22,26 @@ type Reading struct {
 	Open     []record.Offset // with Patterns: records that were read and are not done, also under an earlier filter
 }
 
+// UnboundChanges counts the changes of the groups that may read any topic. While it is the same, so are their Readings.
+// Streams.ReadingChanged reports the changes of the other groups, which are consumers.
+func (c *Coordinator) UnboundChanges() uint64 { return c.env.unboundChanges.Load() }
+
+// countChange is called after a change of the group or its positions, or under the lock that the change holds.
+func (g *groupCore) countChange() {
+	g.env.changes.Add(1)
+	g.reportReading()
+}
+
+// reportReading makes the streams that the group may read ask for its Reading again.
+func (g *groupCore) reportReading() {
+	topic, isConsumer := g.stream()
+	if !isConsumer {
+		g.env.unboundChanges.Add(1)
+	} else if to := g.env.streams.Load(); to != nil {
+		(*to).ReadingChanged(topic)
+	}
+}
+
 // Reads reports whether a group may read a topic. It is cheaper than Readings, and needs no open log.
 func (c *Coordinator) Reads(t *broker.Topic, patterns ...string) bool {
 	return slices.ContainsFunc(c.groups.readersOf(t.Meta.Name, patterns), func(g *Group) bool { return g.reads(t) })

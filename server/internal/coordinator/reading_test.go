@@ -29,7 +29,7 @@ func TestPrepareTrimWaitsUntilAcknowledgementsAreStored(t *testing.T) {
 	if c.PrepareTrim(ctx, topic, 0, 3) == nil {
 		t.Error("the trim is allowed before the acknowledgements are stored")
 	}
-	if next, _ := g.state.Next(at); next != 3 || c.Changes() != 1 {
+	if next, _ := g.state.Next(at); next != 3 || c.env.changes.Load() != 1 {
 		t.Error("the position is not on its way to the log")
 	}
 }

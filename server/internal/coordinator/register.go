@@ -203,7 +203,7 @@ func (r *registry) addNew(g *Group) (visible *Group, isAdded bool) {
 		return g, false
 	}
 	r.addLocked(g)
-	r.env.changes.Add(1)
+	g.countChange()
 	g.begin()
 	return g, true
 }

@@ -210,5 +210,5 @@ func (r *registry) remove(g *Group) {
 	r.joined.remove(g)
 	r.unindexed.remove(g)
 	r.removals.Add(1)
-	r.env.changes.Add(1)
+	g.countChange()
 }

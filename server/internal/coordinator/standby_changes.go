@@ -34,7 +34,7 @@ type changeStamps struct {
 // noteChange makes the readers of changes get the group again.
 func (g *groupCore) noteChange() {
 	g.isStamped.Store(false)
-	g.env.changes.Add(1)
+	g.countChange()
 }
 
 // changedPositionsMax limits the size of a Changed, which has at least one group.

@@ -118,7 +118,7 @@ func (c *Coordinator) StreamConsumers(ctx context.Context) ([]StreamConsumer, *e
 	}
 	var all []StreamConsumer
 	for _, g := range c.groups.all() {
-		if _, ok := streamOf(g); ok && g.checkStream(ctx) == nil {
+		if _, ok := g.stream(); ok && g.checkStream(ctx) == nil {
 			all = append(all, g.consumer())
 		}
 	}
@@ -167,7 +167,7 @@ func (g *Group) consumer() StreamConsumer {
 
 // asConsumer returns nil if the group is no consumer of a stream.
 func (g *Group) asConsumer() *StreamConsumer {
-	if _, ok := streamOf(g); !ok {
+	if _, ok := g.stream(); !ok {
 		return nil
 	}
 	return new(g.consumer())

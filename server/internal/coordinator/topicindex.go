@@ -32,7 +32,7 @@ func (x *topicIndex) set(g *Group, patterns []string) {
 
 // markUnindexedLocked is called when the group may have got a pattern or a position.
 func (g *Group) markUnindexedLocked() {
-	if _, isConsumer := streamOf(g); !isConsumer {
+	if _, isConsumer := g.stream(); !isConsumer {
 		g.registry.unindexed.add(g)
 	}
 }

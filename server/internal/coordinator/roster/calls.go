@@ -159,7 +159,7 @@ type stampReply struct {
 }
 
 func serveStamp(_ context.Context, _ *Roster, c *term, _ target) (stampReply, *errcode.Error) {
-	return stampReply{c.id, c.Changes()}, nil
+	return stampReply{c.id, c.UnboundChanges()}, nil
 }
 
 type readingsReply struct {

@@ -1,5 +1,15 @@
 package roster
 
+import "github.com/trunkline-mq/trunkline/server/internal/broker"
+
+// Broker returns the broker of the roster.
+func (r *Roster) Broker() *broker.Broker { return r.broker }
+
+// TransactionalTopics returns the topics that the check for unended transactions visits.
+func (r *Roster) TransactionalTopics() []*broker.Topic {
+	return r.transactional.list(r.broker.Topics())
+}
+
 // LearnOfSecondPartition does what the announcement of partition 1 does.
 func (r *Roster) LearnOfSecondPartition() { r.slots.widen(1) }
 

@@ -14,6 +14,7 @@
 // # Lock order
 //
 //   - streams.Role.mu, Roster.adding and Partition.mu → Roster.mu and broker.Table.mu
+//   - transactionalTopics.mu → broker.Table.mu
 package roster
 
 import (
@@ -45,6 +46,8 @@ type Roster struct {
 	cancel  context.CancelFunc
 	tasks   taskset.Set
 	letters atomic.Pointer[LetterCheck] // nil: SetLetterCheck was not called
+
+	transactional transactionalTopics
 
 	adding     iolock.Mutex
 	partitions atomic.Pointer[[]*Partition] // by partition; replaced with adding held

@@ -164,13 +164,13 @@ type stamps struct {
 	readAt time.Time
 }
 
-// Changes returns a number that differs after a change of a group or its positions. Changes at other brokers count after
-// stampTime.
-func (r *Roster) Changes(ctx context.Context) (sum uint64) {
+// UnboundChanges returns a number that differs after a change of a group that may read any topic. Changes at other brokers
+// count after stampTime. Consumers do not count, because the coordinator that runs their stream also runs them.
+func (r *Roster) UnboundChanges(ctx context.Context) (sum uint64) {
 	var others []*Partition
 	for _, cp := range r.Partitions() {
 		if c := cp.current.Load(); c.Runs() {
-			sum += c.id + c.Changes()
+			sum += c.id + c.UnboundChanges()
 		} else {
 			others = append(others, cp)
 		}

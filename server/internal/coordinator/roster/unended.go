@@ -3,12 +3,15 @@ package roster
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/txnrun"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/txnstate"
@@ -40,6 +43,34 @@ type oldTransaction struct {
 	txnstate.Open
 }
 
+// transactionalTopics has the topics that use transactions, so that the periodic check visits no others. Its zero value is
+// ready, and is safe for concurrent use.
+type transactionalTopics struct {
+	mu      sync.Mutex
+	changes broker.ChangeReader
+	byName  map[string]*broker.Topic
+}
+
+// list returns the topics in any order. It looks up only those that have changed since the last call.
+func (all *transactionalTopics) list(topics *broker.Table) []*broker.Topic {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	names, isComplete := all.changes.Next(topics)
+	if !isComplete {
+		all.byName = make(map[string]*broker.Topic)
+		for _, t := range topics.All() {
+			names = append(names, t.Meta.Name)
+		}
+	}
+	for _, name := range names {
+		delete(all.byName, name)
+		if t := topics.Lookup([]byte(name)); t != nil && t.UsesTransactions() {
+			all.byName[name] = t
+		}
+	}
+	return slices.Collect(maps.Values(all.byName))
+}
+
 func (r *Roster) watchUnended() {
 	for backoff.AwaitTick(r.ctx, unendedCheck) {
 		old := r.oldTransactions()
@@ -53,10 +84,7 @@ func (r *Roster) watchUnended() {
 }
 
 func (r *Roster) oldTransactions() (all []oldTransaction) {
-	for _, t := range r.broker.Topics().All() {
-		if !t.UsesTransactions() {
-			continue
-		}
+	for _, t := range r.transactional.list(r.broker.Topics()) {
 		for id := range partition.ID(t.Meta.Partitions) {
 			log, _ := t.Open(id)
 			if log == nil {

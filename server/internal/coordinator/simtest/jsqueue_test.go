@@ -1,6 +1,7 @@
 package simtest
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -148,6 +149,28 @@ func TestLateNakAfterACrashDoesNotReopenADeletedMessage(t *testing.T) {
 		scenario.Must(t, err)
 		if info.NumAckPending != 0 || info.NumPending != 0 {
 			t.Errorf("%d messages are unacknowledged and %d pending, want none", info.NumAckPending, info.NumPending)
+		}
+	})
+}
+
+// Requests of JetStream about a queue remove its finished jobs themselves, so the test reads the start of the partition.
+func TestEachQueueOfAClusterDropsItsFinishedJobWithoutARequest(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		cluster := sim.Start(t, scenario.Options(3))
+		for i, config := range []jetstream.ConsumerConfig{{Durable: "c"}, {Durable: "c"}, {Durable: "c"}, {Name: "volatile", MemoryStorage: true}} {
+			name := fmt.Sprint("W", i)
+			at := cluster.Brokers[i%len(cluster.Brokers)]
+			js, made := scenario.CreateStream(t, at, jetstream.StreamConfig{Name: name, Subjects: []string{name + ".*"}, Retention: jetstream.WorkQueuePolicy})
+			config.InactiveThreshold = time.Hour
+			c, err := made.CreateConsumer(t.Context(), config)
+			scenario.Must(t, err)
+			scenario.Publish(t, js, name+".a", "job")
+			m, err := c.Next(jetstream.FetchMaxWait(harness.Patience))
+			scenario.Must(t, err)
+			<-time.After(3 * time.Second) // the queue is checked while the job is open
+			scenario.AwaitAnswer(t, at, "TOPIC INFO "+name, `"log_start":0,`)
+			scenario.Must(t, m.DoubleAck(t.Context()))
+			scenario.AwaitAnswer(t, at, "TOPIC INFO "+name, `"log_start":1,`)
 		}
 	})
 }

@@ -139,3 +139,39 @@ func TestConsumerAtRestIsWokenAfterALeaderChange(t *testing.T) {
 		}
 	})
 }
+
+// The test allows far less time after each event than the consumer's ack wait, or the longest rest of its sender.
+func TestConsumerAtItsLimitContinuesWhenItsOpenMessageLeavesTheStream(t *testing.T) {
+	const maxAge = 10 * time.Second
+	for name, event := range map[string]func(*testing.T, jetstream.Stream){
+		"purge": func(t *testing.T, s jetstream.Stream) {
+			scenario.Must(t, s.Purge(t.Context(), jetstream.WithPurgeSequence(2)))
+		},
+		"deletion": func(t *testing.T, s jetstream.Stream) { scenario.Must(t, s.DeleteMsg(t.Context(), 1)) },
+		"expiry":   func(*testing.T, jetstream.Stream) { <-time.After(maxAge - 8*time.Second) },
+	} {
+		for _, brokers := range []int{1, 3} {
+			t.Run(fmt.Sprint(name, " with ", brokers), func(t *testing.T) {
+				sim.Run(t, func(t *testing.T) {
+					config := jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}, MaxAge: maxAge}
+					js, made := scenario.CreateStream(t, sim.Start(t, scenario.Options(brokers)).Brokers[0], config)
+					limited := jetstream.ConsumerConfig{Durable: "c", FilterSubject: "s.a", MaxAckPending: 1, AckWait: time.Hour}
+					c, err := made.CreateConsumer(t.Context(), limited)
+					scenario.Must(t, err)
+					batch, err := c.Fetch(2, jetstream.FetchMaxWait(time.Hour))
+					scenario.Must(t, err)
+					for range 2 {
+						scenario.Publish(t, js, "s.a", "x")
+						<-time.After(4 * time.Second)
+					}
+					before := len(batch.Messages())
+					event(t, made)
+					<-time.After(1500 * time.Millisecond)
+					if after := len(batch.Messages()); before != 1 || after != 2 {
+						t.Errorf("%d messages before the event and %d after it, want 1 and 2", before, after)
+					}
+				})
+			})
+		}
+	}
+}

@@ -22,4 +22,7 @@
 // cannot leave it out. In an exact stream, finished.go also removes the finished records after an open one. It searches
 // only the offsets that groups have finished since its last search. Before a consumer is created, changed or deleted,
 // the finished records are removed if its filter selects one.
+//
+// A queue is checked after a change of its topic, of its log's end, or of one of its consumers. Other groups may read any
+// topic, so their changes have all queues with records checked.
 package streams

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/system/backoff"
@@ -37,6 +38,7 @@ func (s *Service) keepLimits() {
 		if limited.update(s.broker.Topics()) {
 			s.queues.forget(s.broker)
 		}
+		limited.countReadings(s.readings.take())
 		for _, stream := range limited.byName {
 			s.checkLimited(stream)
 		}
@@ -65,7 +67,7 @@ func (s *Service) checkLimited(stream *limitedStream) {
 	if s.broker.InCluster() {
 		stream.followed.add(s.ctx, t)
 	}
-	switch state, begin := s.limitState(t), time.Now(); {
+	switch state, begin := s.limitState(stream), time.Now(); {
 	case stream.checked == state || begin.Before(stream.retryAt):
 	case s.applyLimits(s.ctx, t):
 		stream.checked = state
@@ -78,6 +80,7 @@ func (s *Service) checkLimited(stream *limitedStream) {
 // limitedStream is what keepLimits remembers about one version of a topic.
 type limitedStream struct {
 	topic    *broker.Topic
+	readings uint64    // counts the changes of the readings of its consumers
 	checked  string    // the result of limitState at the last successful check
 	retryAt  time.Time // the end of the pause after a failure or a long check
 	followed followedLogs
@@ -109,6 +112,15 @@ func (all *limitedStreams) update(topics *broker.Table) bool {
 	return !isComplete || len(names) > 0
 }
 
+// countReadings notes that the readings of these topics have changed.
+func (all *limitedStreams) countReadings(topics map[string]bool) {
+	for name := range topics {
+		if stream := all.byName[name]; stream != nil {
+			stream.readings++
+		}
+	}
+}
+
 // add adds a topic if keepLimits has work with it.
 func (all *limitedStreams) add(t *broker.Topic) {
 	if len(t.Meta.Stream) > 0 && (hasLimits(t) || t.Set.Mirror != "") {
@@ -127,6 +139,33 @@ func (all *limitedStreams) clear() {
 	for name := range all.byName {
 		all.remove(name)
 	}
+}
+
+// ReadingChanged implements coordinator.Streams.
+func (s *Service) ReadingChanged(topic string) { s.readings.add(topic) }
+
+// changedTopics is a set of topic names. Its zero value is empty, and is safe for concurrent use.
+type changedTopics struct {
+	mu    sync.Mutex
+	names map[string]bool
+}
+
+func (c *changedTopics) add(name string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.names == nil {
+		c.names = make(map[string]bool)
+	}
+	c.names[name] = true
+}
+
+// take empties the set, and returns its names.
+func (c *changedTopics) take() map[string]bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	names := c.names
+	c.names = nil
+	return names
 }
 
 // followedLogs keeps the ends of partitions up to date without requests. Other leaders report new records only to watchers.
@@ -191,7 +230,8 @@ func isQueue(t *broker.Topic) bool {
 }
 
 // limitState returns a text that differs after a change of what the limits of a stream depend on.
-func (s *Service) limitState(t *broker.Topic) string {
+func (s *Service) limitState(stream *limitedStream) string {
+	t := stream.topic
 	var state []byte
 	empty := true
 	for id := range partition.ID(t.Meta.Partitions) {
@@ -201,7 +241,8 @@ func (s *Service) limitState(t *broker.Topic) string {
 		}
 	}
 	if !empty && isQueue(t) {
-		state = strconv.AppendUint(append(state, ' '), s.role.opt.Groups.Changes(s.ctx), 36)
+		state = strconv.AppendUint(append(state, ' '), stream.readings, 36)
+		state = strconv.AppendUint(append(state, ' '), s.role.opt.Groups.UnboundChanges(s.ctx), 36)
 	}
 	return string(state)
 }

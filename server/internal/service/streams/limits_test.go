@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/rules/group"
 	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -187,4 +188,47 @@ func TestLimitedStreamsAreReplacedOnlyAfterTheirOwnChanges(t *testing.T) {
 	f.must(faultIn(f.s.UpdateStream(t.Context(), f.local, streamOf(t, workQueue+`,"max_msgs":1`))))
 	f.must(f.s.DeleteStream(t.Context(), f.local, "queue"))
 	expect(t, "update and deletion", []any{limited.update(topics), len(limited.byName), limited.byName["S"].topic == f.topic()}, "[true 1 true]")
+}
+
+func TestLimitStateOfAQueueChangesOnlyWithGroupsThatMayReadIt(t *testing.T) {
+	const volatile = `"name":"v","mem_storage":true,"ack_policy":"explicit"`
+	createGroup := func(name string, set group.Settings) func(fixture) {
+		return func(f fixture) { f.must(faultOf(f.s.groups.Create(f.Context(), name, "", set))) }
+	}
+	for name, row := range map[string]struct {
+		event      func(fixture)
+		own, other bool // the states of S and of the queue "other" change
+	}{
+		"nothing":                  {event: func(fixture) {}},
+		"acknowledgement":          {event: func(f fixture) { f.consume("c", "1") }, own: true},
+		"volatile acknowledgement": {event: func(f fixture) { f.consume("v", "1") }, own: true},
+		"new filter":               {event: func(f fixture) { f.must(f.putConsumer(f.local, "c", `"filter_subject":"s.b"`)) }, own: true},
+		"deletion":                 {event: func(f fixture) { f.must(f.s.DeleteConsumer(f.Context(), f.local, "S", "c")) }, own: true},
+		"other queue's group":      {event: createGroup("other:g", group.QueueSettings()), other: true},
+		"group with a wildcard":    {event: createGroup("*:g", group.QueueSettings()), own: true, other: true},
+		"group of any topic":       {event: createGroup("g", group.DefaultSettings()), own: true, other: true},
+	} {
+		f := withStream(t, interest, "")
+		f.must(f.putConsumer(f.local, "c", ""))
+		f.must(faultIn(f.s.CreateConsumer(t.Context(), f.local, "S", "", decode[ConsumerConfig](t, "{"+volatile+"}"))))
+		f.publish("aa")
+		_, _, fault := f.s.CreateStream(t.Context(), f.local, StreamConfig{Name: "other", Retention: retentionWork})
+		f.must(fault)
+		partitions, fault := present(t.Context(), f.s.broker.Topics().Lookup([]byte("other")))
+		f.must(fault)
+		done := make(commitlog.Outcomes, 1)
+		f.must(faultOf(partitions[0].log.Publish(nil, &record.Record{Value: []byte("job")}, done)))
+		f.must(faultOf((<-done).Err))
+
+		limited := limitedStreams{byName: make(map[string]*limitedStream)}
+		limited.update(f.s.broker.Topics())
+		states := func() (own, other string) {
+			limited.countReadings(f.s.readings.take())
+			return f.s.limitState(limited.byName["S"]), f.s.limitState(limited.byName["other"])
+		}
+		ownBefore, otherBefore := states()
+		row.event(f)
+		own, other := states()
+		expect(t, name, []bool{own != ownBefore, other != otherBefore}, []bool{row.own, row.other})
+	}
 }

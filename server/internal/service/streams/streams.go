@@ -143,6 +143,7 @@ type Service struct {
 	changing   iolock.Mutex // held while a storedConsumer is replaced
 	altering   iolock.Mutex // held while a storedStream is replaced
 	queues     queues
+	readings   changedTopics // the topics whose consumers have changed since the last round of keepLimits
 	pushChecks pushChecks
 
 	mu       sync.Mutex
