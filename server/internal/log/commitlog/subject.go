@@ -5,6 +5,9 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
+// RecordsSubjects returns Settings.RecordsSubjects.
+func (p *Partition) RecordsSubjects() bool { return p.cfg.settings().RecordsSubjects }
+
 // Subject returns the subject of a stored record. That is the topic's name, unless the topic records subjects and the
 // record has one.
 func (p *Partition) Subject(r *record.Record) []byte {

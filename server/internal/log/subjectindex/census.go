@@ -16,7 +16,7 @@ import (
 // brings it up to date, with work that follows the new and the deleted records. The index of the first partition holds it.
 type census struct {
 	indexes []*Index     // one for each partition; immutable
-	idle    atomic.Int32 // ticks since the last request
+	idle    atomic.Int32 // sweeps since the last request
 
 	updateMu chan struct{} // a lock whose holder uses the fields below, and may read the logs
 	parts    []partitionCensus

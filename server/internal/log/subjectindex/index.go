@@ -50,7 +50,7 @@ type Index struct {
 	truncations atomic.Uint64        // those of the partition that the index has followed
 	cleaned     atomic.Int64         // the result of cleanedNow for which the files are valid
 	tail        atomic.Pointer[tail] // the newest range; nil: the index is not open
-	used        atomic.Bool          // since look was called
+	used        atomic.Bool          // since sweep was called
 	evicted     atomic.Int64         // see floor
 
 	pool   readerPool
@@ -59,13 +59,12 @@ type Index struct {
 	lookState
 }
 
-// lookState belongs to the caller of look.
+// lookState belongs to the caller of look and sweep.
 type lookState struct {
-	followed bool          // new records are indexed without a request
-	known    record.Offset // high watermark at the last call
-	indexed  record.Offset // high watermark when new records were last indexed
-	idle     int           // calls since the last use
-	fault    string        // the last error
+	known   record.Offset // high watermark at the last call of look
+	indexed record.Offset // high watermark when new records were last indexed
+	idle    int           // sweeps since the last use
+	fault   string        // the last error
 }
 
 const (
@@ -76,25 +75,22 @@ const (
 	behindMax = 1 << 20
 )
 
-// look is called from time to time. It indexes new records if the index is followed, removes files of deleted records,
-// and releases the memory of an index that is not used.
+// isBehind reports whether the last call of look has seen records that are to be indexed without a request.
+func (x *Index) isBehind() bool {
+	return x.known != x.indexed && x.part.RecordsSubjects() && !x.part.IsRemote()
+}
+
+// look indexes new records if this broker leads the partition, and removes files of deleted records.
 func (x *Index) look(ctx context.Context) error {
-	x.pool.tick()
-	if c := x.census.Load(); c != nil && c.idle.Add(1) >= idleTicks {
-		x.census.CompareAndSwap(c, nil)
-	}
 	end := x.part.ReadBound()
 	busy := end-x.known >= busyRecords && end-x.indexed < behindMax
 	x.known = end
-	if x.followed && end != x.indexed && !busy {
+	if x.isBehind() && !busy {
 		if _, err := x.catchUp(ctx); err != nil {
 			return err
 		}
 		x.indexed = end
 		x.used.Store(true)
-	}
-	if x.idle++; x.used.Swap(false) {
-		x.idle = 0
 	}
 	if err := x.lock(ctx); err != nil {
 		return err
@@ -105,9 +101,30 @@ func (x *Index) look(ctx context.Context) error {
 	}
 	x.raiseFloor(x.rangeOf(x.part.Tiering().EvictedBelow()).base)
 	x.trim(x.indexedStart())
-	if x.idle < idleTicks {
+	return nil
+}
+
+// sweepSearches drops the Readers and the census that requests have not used for some calls.
+func (x *Index) sweepSearches() {
+	x.pool.sweep()
+	if c := x.census.Load(); c != nil && c.idle.Add(1) >= idleSweeps {
+		x.census.CompareAndSwap(c, nil)
+	}
+}
+
+// sweep releases the memory of an index that was not used for some calls.
+func (x *Index) sweep(ctx context.Context) error {
+	x.idle++
+	if x.used.Swap(false) {
+		x.idle = 0
+	}
+	if x.idle < idleSweeps {
 		return nil
 	}
+	if err := x.lock(ctx); err != nil {
+		return err
+	}
+	defer x.unlock()
 	return x.release(ctx)
 }
 

@@ -28,6 +28,7 @@ type memoryLog struct {
 	broken  map[record.Offset]bool // base offsets of damaged batches
 	fault   error                  // of all reads
 	down    error                  // state of the log
+	asked   int                    // calls of Stats
 }
 
 func (l *memoryLog) End() record.Offset {
@@ -51,7 +52,15 @@ func (l *memoryLog) Stats() logio.Stats {
 	end := l.End()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.asked++
 	return logio.Stats{LogStart: l.start, Confirmed: end, Down: l.down}
+}
+
+// statsCalls returns the number of calls of Stats so far.
+func (l *memoryLog) statsCalls() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.asked
 }
 
 func (l *memoryLog) LogStart() record.Offset { return l.Stats().LogStart }

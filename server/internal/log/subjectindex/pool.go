@@ -9,8 +9,8 @@ import (
 const (
 	// poolBytesMax limits the idle Readers of one index. A Reader that selects most records needs 1 to 3 MB.
 	poolBytesMax = 16 << 20
-	// poolTicks is the number of ticks for which an idle Reader stays, unless the pool is full.
-	poolTicks = 90
+	// poolSweeps is the number of sweeps for which an idle Reader stays, unless the pool is full.
+	poolSweeps = 3
 )
 
 // readerKey is what a Reader selects.
@@ -22,16 +22,16 @@ type readerKey struct {
 // readerPool keeps idle Readers with what they have found, because monitoring and queues repeat their searches. It is safe
 // for concurrent use.
 type readerPool struct {
-	mu    sync.Mutex
-	idle  map[readerKey][]idleReader // no list is empty
-	bytes int                        // sum of the idle Readers
-	ticks int                        // calls of tick
+	mu     sync.Mutex
+	idle   map[readerKey][]idleReader // no list is empty
+	bytes  int                        // sum of the idle Readers
+	sweeps int                        // calls of sweep
 }
 
 type idleReader struct {
 	reader *Reader
 	bytes  int
-	since  int // readerPool.ticks when the Reader was released
+	since  int // readerPool.sweeps when the Reader was released
 }
 
 // Borrow works like NewLatestReader, but reuses a released Reader, which needs to search only the new records.
@@ -73,7 +73,7 @@ func (r *Reader) Release() {
 	if p.idle == nil {
 		p.idle = make(map[readerKey][]idleReader)
 	}
-	p.idle[r.key] = append(p.idle[r.key], idleReader{r, bytes, p.ticks})
+	p.idle[r.key] = append(p.idle[r.key], idleReader{r, bytes, p.sweeps})
 	p.bytes += bytes
 }
 
@@ -117,17 +117,14 @@ func (p *readerPool) setLocked(key readerKey, all []idleReader) {
 	}
 }
 
-// tick drops the Readers that have been idle for long.
-func (p *readerPool) tick() {
+// sweep drops the Readers that have been idle for long.
+func (p *readerPool) sweep() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.ticks++
-	if p.ticks%poolTicks != 0 {
-		return
-	}
+	p.sweeps++
 	for key, all := range p.idle {
 		n := 0
-		for n < len(all) && all[n].since < p.ticks-poolTicks {
+		for n < len(all) && all[n].since < p.sweeps-poolSweeps {
 			n++
 		}
 		p.dropLocked(key, n)

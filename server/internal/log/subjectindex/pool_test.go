@@ -25,8 +25,8 @@ func TestBorrowReusesReleasedReadersUntilTheyAreOld(t *testing.T) {
 	if first, second := borrowAll(), borrowAll(); first != 0 || second != 200 {
 		t.Errorf("%d and then %d readers were reused", first, second)
 	}
-	for range 2 * poolTicks {
-		x.pool.tick()
+	for range poolSweeps + 1 {
+		x.pool.sweep()
 	}
 	if len(x.pool.idle) != 0 || x.pool.bytes != 0 {
 		t.Errorf("%d keys with %d bytes remain", len(x.pool.idle), x.pool.bytes)

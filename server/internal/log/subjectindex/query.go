@@ -23,29 +23,27 @@ func (x *Index) Count(ctx context.Context, patterns []string, latest *Latest, fr
 func (x *Index) Subjects(ctx context.Context, pattern string, limit int) (map[string]int64, error) {
 	f := subjectlist.NewFilter([]string{pattern})
 	for {
-		all := make(map[string]int64) // has indexes of counts at first, because only a lookup allocates no key
-		var counts []int64
+		counts := make(map[string]*int64) // pointers, because each assignment to the map would allocate its key
 		start := x.start()
 		err := x.each(ctx, f, x.part.Removed(), func(s span, subject []byte, records []uint32) bool {
 			n := int64(len(records) - place(records, start-s.base))
 			if len(subject) == 0 || n == 0 {
 				return true
 			}
-			i, known := all[string(subject)]
-			switch {
-			case known:
-				counts[i] += n
+			switch count := counts[string(subject)]; {
+			case count != nil:
+				*count += n
 			case len(counts) < limit:
-				all[string(subject)] = int64(len(counts))
-				counts = append(counts, n)
+				counts[string(subject)] = new(n)
 			}
 			return true
 		})
 		if errors.Is(err, errMoved) {
 			continue
 		}
-		for subject, i := range all {
-			all[subject] = counts[i]
+		all := make(map[string]int64, len(counts))
+		for subject, count := range counts {
+			all[subject] = *count
 		}
 		return all, err
 	}

@@ -7,8 +7,9 @@
 // the files, because they return if the record that has replaced them is lost; searches leave them out. After the cleaner
 // has compacted a log by keys, it is indexed again.
 //
-// One goroutine of the Set indexes the partitions that were given to Follow. The others are indexed by the first request
-// that needs them. For the evicted records of a tiered log, searches use the indexes in the bucket (floor.go).
+// One goroutine of the Set indexes the partitions that this broker leads, if their topics record subjects. It visits a
+// partition after a change, and in a sweep every 30 seconds. Other partitions are indexed by the first request that needs
+// them. For the evicted records of a tiered log, searches use the indexes in the bucket (floor.go).
 //
 // # Records of one subject
 //
@@ -37,13 +38,17 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/runningsum"
 )
 
 const (
-	// followTick is how often the Set looks for new records.
+	// followTick is how often the Set visits the partitions that have changed.
 	followTick = time.Second
-	// idleTicks is the number of ticks after which an unused index releases its memory.
-	idleTicks = 300
+	// sweepTicks is the number of ticks between two sweeps, which visit all indexes. A sweep releases unused memory, and
+	// finds the changes that a partition does not report, such as the retention of a storage plugin.
+	sweepTicks = 30
+	// idleSweeps is the number of sweeps after which an unused index releases its memory.
+	idleSweeps = 10
 )
 
 // Set holds the indexes of all partitions that were asked for.
@@ -54,6 +59,7 @@ type Set struct {
 	records record.Offset // offsets in a range
 	stop    func()        // ends the task of Follow
 	tasks   sync.WaitGroup
+	due     runningsum.Sum[storage.Partition] // marks the indexes to visit; its counts are zero
 
 	mu      sync.Mutex
 	indexes map[storage.Partition]*Index
@@ -74,6 +80,7 @@ func (s *Set) Of(p *commitlog.Partition) *Index {
 			part: p, set: s, dir: filepath.Join(s.dir, p.Name.TopicID, strconv.Itoa(int(p.Name.ID))), records: s.records, updateMu: make(chan struct{}, 1),
 		}
 		s.indexes[p.Name] = x
+		s.due.Mark(p.Name)
 	}
 	return x
 }
@@ -88,20 +95,21 @@ func (s *Set) all() []*Index {
 // Topic is a topic that records subjects.
 type Topic struct {
 	ID         string
-	Partitions []*commitlog.Partition // those that are open
+	Partitions []*commitlog.Partition // those that are open, and that this broker leads
 }
 
-// Follow starts to index topics soon after their records are written. list returns these topics; it is called every
-// second until Close. Follow removes the files of all other topics. Call it at most once.
-func (s *Set) Follow(list func() []Topic) {
+// Follow starts to index topics soon after their records are written. It calls changed every second until Close. The first
+// call must return all these topics, because Follow removes the files of the others. Later calls need to return only the
+// topics that may have further partitions. Call Follow at most once.
+func (s *Set) Follow(changed func() []Topic) {
 	ctx, stop := context.WithCancel(context.Background())
 	s.stop = stop
 	s.tasks.Go(func() {
-		for s.removeOthers(list()); ; {
-			s.look(ctx, list())
-			if !backoff.AwaitTick(ctx, followTick) {
-				return
-			}
+		topics := changed()
+		s.removeOthers(topics)
+		s.look(ctx, topics, false)
+		for tick := 1; backoff.AwaitTick(ctx, followTick); tick++ {
+			s.look(ctx, changed(), tick%sweepTicks == 0)
 		}
 	})
 }
@@ -120,34 +128,52 @@ func (s *Set) removeOthers(topics []Topic) {
 	}
 }
 
-// look indexes new records of topics, and releases what is no longer used.
-func (s *Set) look(ctx context.Context, topics []Topic) {
-	for _, x := range s.all() {
-		x.followed = false // another broker may lead the partition now
-	}
+// look adds the indexes of topics, and visits the indexes that are due.
+func (s *Set) look(ctx context.Context, topics []Topic, isSweep bool) {
 	for _, t := range topics {
 		for _, p := range t.Partitions {
-			s.Of(p).followed = true
+			s.Of(p)
 		}
 	}
-	for _, x := range s.all() {
-		if x.part.IsClosed() || errors.Is(x.part.Log().Stats().Down, logio.ErrClosed) {
-			s.drop(ctx, x)
-			continue
+	if isSweep {
+		for _, x := range s.all() {
+			s.due.Mark(x.part.Name)
 		}
-		err := x.look(ctx)
-		if ctx.Err() != nil {
-			return
-		}
-		text := ""
-		if err != nil {
-			text = err.Error()
-		}
-		if text != "" && text != x.fault {
-			s.log.Warn("records are not indexed by subject; will retry", "partition", x.part.Name.Address(), "err", err)
-		}
-		x.fault = text
 	}
+	s.due.Total(func(name storage.Partition, m runningsum.Marker) (_ runningsum.Counts, isDone bool) {
+		s.mu.Lock()
+		x := s.indexes[name]
+		s.mu.Unlock()
+		if x == nil {
+			return runningsum.Counts{}, true
+		}
+		x.part.Arm(m) // the sweeps cover a partition that does not report all changes
+		return runningsum.Counts{}, s.visit(ctx, x, isSweep)
+	})
+}
+
+// visit brings an index up to date. It returns false if work remains for the next tick.
+func (s *Set) visit(ctx context.Context, x *Index, isSweep bool) (isDone bool) {
+	if x.part.IsClosed() || errors.Is(x.part.Log().Stats().Down, logio.ErrClosed) {
+		s.drop(ctx, x)
+		return true
+	}
+	if isSweep { // also while look keeps failing
+		x.sweepSearches()
+	}
+	err := x.look(ctx)
+	if err == nil && isSweep {
+		err = x.sweep(ctx)
+	}
+	if err == nil {
+		x.fault = ""
+		return !x.isBehind()
+	}
+	if ctx.Err() == nil && err.Error() != x.fault {
+		s.log.Warn("records are not indexed by subject; will retry", "partition", x.part.Name.Address(), "err", err)
+	}
+	x.fault = err.Error()
+	return false
 }
 
 // drop removes the index of a deleted topic.

@@ -54,11 +54,12 @@ func TestFollowIndexesNewRecordsAndRemovesOldFiles(t *testing.T) {
 			t.Errorf("files %q, want %q", got, want)
 		}
 		l.trim(7)
+		p.LogChanged()
 		<-time.After(2 * followTick)
 		if got, want := files(t, dir), []string{"one/0/00000000000000000004"}; !slices.Equal(got, want) {
 			t.Errorf("after a trim: files %q, want %q", got, want)
 		}
-		<-time.After(2 * idleTicks * followTick)
+		<-time.After(2 * idleSweeps * sweepTicks * followTick)
 		if s.Of(p).tail.Load() != nil {
 			t.Error("an unused index has a tail in memory")
 		}
@@ -66,13 +67,41 @@ func TestFollowIndexesNewRecordsAndRemovesOldFiles(t *testing.T) {
 		if off, ok, err := s.Of(p).Last(t.Context(), "a"); off != 8 || !ok || err != nil {
 			t.Errorf("last record %d, %t, %v", off, ok, err)
 		}
-		l.close()
 		<-time.After(2 * followTick)
+		l.close() // the partition does not report this
+		<-time.After(sweepTicks * followTick)
 		if got, err := os.ReadDir(dir); err != nil || len(got) > 0 {
 			t.Errorf("after the topic was deleted: %v, %v", got, err)
 		}
 		s.Close()
 		p.Close(errcode.New(errcode.ShuttingDown, "", ""))
+	})
+}
+
+func TestFollowVisitsPartitionOnlyAfterChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := &memoryLog{}
+		p := openPartition(t, l)
+		s := newTestSet(t.TempDir())
+		changed := []Topic{{ID: "one", Partitions: []*commitlog.Partition{p}}}
+		s.Follow(func() []Topic {
+			topics := changed
+			changed = nil
+			return topics
+		})
+		defer s.Close()
+		for range 2 {
+			publish(t, p, "a")
+			<-time.After(2 * followTick)
+			if _, complete := s.Of(p).newest(); !complete {
+				t.Error("the new record is not indexed")
+			}
+			before := l.statsCalls()
+			<-time.After(10 * followTick)
+			if calls := l.statsCalls() - before; calls > 0 {
+				t.Errorf("the idle log got %d calls", calls)
+			}
+		}
 	})
 }
 

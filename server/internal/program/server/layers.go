@@ -23,6 +23,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
+	"github.com/trunkline-mq/trunkline/server/internal/runningsum"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
@@ -52,7 +53,8 @@ func newLayers(cfg config.Config, o service.Options, front text.Options, self na
 	data := b.Data()
 	l := &layers{subjects: subjectindex.NewSet(data.FS, filepath.Join(data.Path, "index"), log), router: live.NewRouter(), budget: b.Budget(),
 		registry: new(registry.Registry), balancer: o.Balancer}
-	l.subjects.Follow(func() []subjectindex.Topic { return recordingTopics(b) })
+	recording := &recordingTopics{broker: b}
+	l.subjects.Follow(recording.changed)
 	l.groups = roster.New(coordinator.Options{Broker: b, Subjects: l.subjects, WriteTimeout: cfg.Limits.PublishTimeout, Logger: log})
 	o.Groups, o.Subjects, o.Router = l.groups, l.subjects, l.router
 	o.Connections = func() []answer.Connection { return l.registry.Clients(int32(o.BrokerID)) }
@@ -111,20 +113,38 @@ type clusterClients struct {
 	*jsapi.API
 }
 
-// recordingTopics returns the topics that record subjects, with their open partitions that this broker leads.
-func recordingTopics(b *broker.Broker) []subjectindex.Topic {
+// recordingTopics follows the topics that record subjects.
+type recordingTopics struct {
+	broker *broker.Broker
+	marks  broker.TopicSum // its counts are zero
+}
+
+// changed returns the topics whose settings or assignments have changed since the last call, and those for which this broker
+// still has to open a partition. The first call returns all topics.
+func (r *recordingTopics) changed() []subjectindex.Topic {
 	var all []subjectindex.Topic
-	for _, t := range b.Topics().All() {
-		if !t.IsRecording() {
-			continue
+	topics := r.broker.Topics()
+	r.marks.Follow(topics, nil)
+	r.marks.Total(func(name string, m runningsum.Marker) (_ runningsum.Counts, isComplete bool) {
+		t := topics.Lookup([]byte(name))
+		if t == nil || !t.IsRecording() {
+			return runningsum.Counts{}, true
 		}
+		t.ArmAssignments(m)
 		found := subjectindex.Topic{ID: t.Meta.ID}
-		for id := range t.Meta.Partitions {
-			if p, _ := t.Open(partition.ID(id)); p != nil && !p.IsRemote() {
+		isComplete = true
+		for id := range partition.ID(t.Meta.Partitions) {
+			if !t.IsLedBy(id, r.broker.ID()) {
+				continue
+			}
+			if p, _ := t.Open(id); p != nil {
 				found.Partitions = append(found.Partitions, p)
+			} else {
+				isComplete = false
 			}
 		}
 		all = append(all, found)
-	}
+		return runningsum.Counts{}, isComplete
+	})
 	return all
 }
