@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -26,18 +27,19 @@ type Runner struct {
 	searching sync.Mutex // held during a search for cycles
 
 	mu       sync.Mutex
-	streams  map[string]*stream // by topic id
+	streams  map[string]*stream // by topic name
+	changes  broker.ChangeReader
 	isPaused bool
 }
 
 // NewRunner returns a Runner that works while Run runs.
 func NewRunner(b *broker.Broker, log *slog.Logger) *Runner {
-	r := &Runner{broker: b, log: log, closed: make(chan struct{}), resumed: make(chan struct{}, 1)}
+	r := &Runner{broker: b, log: log, closed: make(chan struct{}), resumed: make(chan struct{}, 1), streams: make(map[string]*stream)}
 	b.Peers().Calls().Register(callStatus.Handler(r.ownStatus))
 	return r
 }
 
-// scanPause is the least time between two scans of all topics.
+// scanPause is the least time between two scans, so that a series of updates does not restart a stream's sources for each.
 const scanPause = 100 * time.Millisecond
 
 // Run follows the changes of topics until ctx ends.
@@ -58,35 +60,54 @@ func (r *Runner) Run(ctx context.Context) {
 	}
 }
 
-// scan starts a task for each stream with sources, and replaces the task when the configuration has changed.
+// scan updates the tasks of the topics that have changed since the last scan.
 func (r *Runner) scan(ctx context.Context, tasks *sync.WaitGroup) {
-	topics := r.broker.Topics().All()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.isPaused {
 		return
 	}
-	before := r.streams
-	r.streams = make(map[string]*stream)
-	for _, t := range topics {
-		if !t.Set.Stream.HasSources() {
-			continue
-		}
-		s := before[t.Meta.ID]
-		if s == nil || s.wasPaused || !bytes.Equal(s.topic.Meta.Stream, t.Meta.Stream) {
-			earlier := s
-			s = newStream(r, t)
-			own, cancel := context.WithCancel(ctx)
-			s.cancel = cancel
-			tasks.Go(func() { s.run(own, earlier) })
-		}
-		r.streams[t.Meta.ID] = s
+	topics := r.broker.Topics()
+	names, isComplete := r.changes.Next(topics)
+	if !isComplete {
+		names = slices.Concat(slices.Collect(maps.Keys(r.streams)), topics.Names())
 	}
-	for id, s := range before {
-		if r.streams[id] != s {
-			s.cancel()
-		}
+	for _, name := range names {
+		r.updateLocked(ctx, tasks, name)
 	}
+}
+
+// updateLocked starts the task of a stream with sources, replaces it when the configuration has changed, or ends it.
+func (r *Runner) updateLocked(ctx context.Context, tasks *sync.WaitGroup, name string) {
+	t := r.broker.Topics().Lookup([]byte(name))
+	hasSources := t != nil && t.Set.Stream.HasSources()
+	var earlier *stream
+	if hasSources {
+		earlier = r.streamOfLocked(t)
+	}
+	if earlier != nil && !earlier.wasPaused && bytes.Equal(earlier.topic.Meta.Stream, t.Meta.Stream) {
+		return
+	}
+	if outdated := r.streams[name]; outdated != nil {
+		outdated.cancel()
+		delete(r.streams, name)
+	}
+	if !hasSources {
+		return
+	}
+	s := newStream(r, t)
+	own, cancel := context.WithCancel(ctx)
+	s.cancel = cancel
+	r.streams[name] = s
+	tasks.Go(func() { s.run(own, earlier) })
+}
+
+// streamOfLocked returns the stream of a topic, or nil. It never returns that of another topic with the same name.
+func (r *Runner) streamOfLocked(t *broker.Topic) *stream {
+	if s := r.streams[t.Meta.Name]; s != nil && s.topic.Meta.ID == t.Meta.ID {
+		return s
+	}
+	return nil
 }
 
 // Pause ends all sources until Resume, so that they store their state before this broker hands its partitions over.
@@ -95,7 +116,8 @@ func (r *Runner) Pause(ctx context.Context) {
 	defer cancel()
 	r.mu.Lock()
 	r.isPaused = true
-	streams := r.streams
+	r.changes = broker.ChangeReader{} // the next scan must replace all streams
+	streams := slices.Collect(maps.Values(r.streams))
 	for _, s := range streams {
 		s.wasPaused = true
 		s.cancel()

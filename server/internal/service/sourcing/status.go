@@ -97,7 +97,7 @@ func (r *Runner) refreshed(ctx context.Context, t *broker.Topic) []Status {
 func (r *Runner) describe(t *broker.Topic) (all []Status) {
 	var running []*source
 	r.mu.Lock()
-	if s := r.streams[t.Meta.ID]; s != nil {
+	if s := r.streamOfLocked(t); s != nil {
 		running = s.sources()
 	}
 	r.mu.Unlock()
