@@ -34,8 +34,10 @@ type Refusals map[partition.ID]*errcode.Error
 
 // listReassignments returns the pending moves, ordered by topic and partition.
 func (a topicAdmin) listReassignments(_ context.Context, r ListReassignments) (all []Reassignment, _ *errcode.Error) {
-	topics := a.broker.MovingTopics()
-	if r.Topics != nil {
+	var topics []*broker.Topic
+	if r.Topics == nil {
+		topics = a.broker.MovingTopics()
+	} else {
 		topics = a.namedTopics(r.Topics)
 	}
 	for _, t := range topics {

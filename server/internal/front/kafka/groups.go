@@ -29,7 +29,6 @@ func (c *conn) listGroups(ctx context.Context, r *kmsg.ListGroupsRequest) kmsg.R
 	}
 	res.Groups = make([]kmsg.ListGroupsResponseGroup, 0, len(all))
 	asksForShare := len(r.TypesFilter) > 0 && passes(r.TypesFilter, shareType)
-	size := 0
 	for i := range all {
 		g := &all[i]
 		one := kmsg.ListGroupsResponseGroup{Group: group.ToKafka(g.Name), ProtocolType: g.Type, GroupState: string(g.State), GroupType: classicType}
@@ -44,15 +43,10 @@ func (c *conn) listGroups(ctx context.Context, r *kmsg.ListGroupsRequest) kmsg.R
 		}
 		if passes(r.StatesFilter, one.GroupState) && passes(r.TypesFilter, one.GroupType) {
 			res.Groups = append(res.Groups, one)
-			size += listedGroupBytes + len(one.Group) + len(one.ProtocolType) + len(one.GroupState) + len(one.GroupType)
 		}
 	}
-	c.out.buf = slices.Grow(c.out.buf, size) // the encoder would copy a long list many times while the buffer grows
 	return res
 }
-
-// listedGroupBytes is enough for the lengths and tags of a group in the response to ListGroups.
-const listedGroupBytes = 8
 
 func (c *conn) describeGroups(ctx context.Context, r *kmsg.DescribeGroupsRequest) kmsg.Response {
 	res, seen := kmsg.NewPtrDescribeGroupsResponse(), make(map[string]bool)
