@@ -128,8 +128,13 @@ func (t *trial) crowd(row string, callers, callsMax int, f func(i int)) {
 	})
 }
 
-// idle measures a second without requests.
-func (t *trial) idle() { t.once("idle, per second", 1, func() { <-time.After(time.Second) }) }
+// idle measures a time without requests, which includes a heartbeat of each watcher. It first lets the servers return the
+// memory of the earlier rows, because they do that only once.
+func (t *trial) idle() {
+	const settling, seconds = 3 * time.Second, 5
+	<-time.After(settling)
+	t.once("idle, per second", seconds, func() { <-time.After(seconds * time.Second) })
+}
 
 // restart stops the servers, and measures from their start until check succeeds.
 func (t *trial) restart(row string, stop func(), check func()) {
