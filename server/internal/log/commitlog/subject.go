@@ -5,7 +5,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// RecordsSubjects returns Settings.RecordsSubjects.
+// RecordsSubjects reports whether the topic stores the subject of each record.
 func (p *Partition) RecordsSubjects() bool { return p.cfg.settings().RecordsSubjects }
 
 // Subject returns the subject of a stored record. That is the topic's name, unless the topic records subjects and the

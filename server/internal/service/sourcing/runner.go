@@ -27,7 +27,7 @@ type Runner struct {
 	searching sync.Mutex // held during a search for cycles
 
 	mu       sync.Mutex
-	streams  map[string]*stream // by topic name
+	streams  map[string]*stream // The keys are topic names.
 	changes  broker.ChangeReader
 	isPaused bool
 }

@@ -24,5 +24,5 @@
 // the finished records are removed if its filter selects one.
 //
 // A queue is checked after a change of its topic, of its log's end, or of one of its consumers. Other groups may read any
-// topic, so their changes have all queues with records checked.
+// topic, so all queues with records are checked after such a group has changed.
 package streams
