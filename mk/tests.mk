@@ -11,7 +11,7 @@ SYSTEM   := server/test/system server/test/bench plugins/storage/crashtest $(add
 COMBINED := server/test/combined
 RELEASE  := server/test/release
 DEPLOY   := server/test/deploy
-# The second tier repeats these folders with the race detector.
+# The third tier repeats these folders with the race detector.
 RACED    := $(addprefix server/internal/,broker cluster coordinator front/text log peer replication service) \
 	$(addprefix server/test/,cluster kafkawire) clients/go plugins/host plugins/storage/logdir plugins/storage/stream
 
@@ -103,12 +103,12 @@ test-long: ## random scenarios with new seeds and a standby, for the real time T
 # A process with the race detector waits a second before it ends, unless GORACE says otherwise. -cpu 1: the timers of a
 # synctest bubble share one context of the detector, which crashes if two threads run timers at once (Go issue 78156).
 test-race: export GORACE := atexit_sleep_ms=0
-test-race: race-programs ## of the second tier: the folders in RACED with the race detector; needs gcc
+test-race: race-programs ## of the third tier: the folders in RACED with the race detector; needs gcc
 	$(call go-test,bin/test-race,-race -cpu 1 -parallel 2 $(call packages,$(RACED)))
 
 # The test of switchovers is in the second tier, where it makes only two of them.
 test-release: export PATH := $(NATS_TOOLS):$(PATH):$(CONDA)/bin
-test-release: test-tools test-programs ## the third tier: real Kafka, Chromium, packaging, seeded bugs, random faults
+test-release: test-tools test-programs ## of the third tier: real Kafka, Chromium, packaging, seeded bugs, random faults
 	$(call go-test,bin/test,-parallel 3 $(call packages,$(RELEASE)))
 	$(call go-test,bin/test,./server/test/system/standby -run UnderLoadAndKills -switchovers 10)
 

@@ -1,4 +1,4 @@
-# Runs the linters and the first two tiers of tests on Linux, and the first tier on macOS.
+# Runs the linters, the first two tiers of tests and the race detector on Linux, and the first tier on macOS.
 name: CI
 
 on:
@@ -38,6 +38,7 @@ jobs:
       - uses: astral-sh/setup-uv@v7
       - run: uv python install && dirname "$(uv python find --managed-python)" >>"$GITHUB_PATH"
       - run: .ci/run
+      - run: make test-race
 
   macos:
     runs-on: macos-15
