@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -65,15 +66,16 @@ func (n *nemesis) awaitBalance() (counts []int) {
 		}
 		var info struct {
 			Brokers []struct {
+				ID       int
 				State    string
 				Replicas int
 			}
 		}
 		err = errors.Join(err, n.Brokers[0].Query("CLUSTER INFO", &info))
-		held := make(map[int]int)
-		for i, b := range info.Brokers {
+		held := n.groupReplicas() // the planner counts them, and CLUSTER INFO does not
+		for _, b := range info.Brokers {
 			if b.State == "running" {
-				held[i] = b.Replicas
+				held[b.ID] += b.Replicas
 			} else if b.Replicas > 0 {
 				return fmt.Errorf("a dead broker has replicas: %+v", info)
 			}
@@ -86,11 +88,22 @@ func (n *nemesis) awaitBalance() (counts []int) {
 	return counts
 }
 
+// groupReplicas returns the number of replicas of __groups on the disk of each broker that has any.
+func (n *nemesis) groupReplicas() map[int]int {
+	held := make(map[int]int)
+	for _, b := range n.Brokers {
+		logs, _ := filepath.Glob(filepath.Join(b.Data, "logs", "__groups-*"))
+		for range logs {
+			held[b.ID]++
+		}
+	}
+	return held
+}
+
 func TestClusterGrowsShrinksAndHeals(t *testing.T) {
 	const replaceAfter = 15 * time.Second
 	c := testcluster.Start(t, testcluster.Options{Kafka: true, Env: []string{fmt.Sprint("TRUNKLINE_CLUSTER_REPLACE_AFTER=", replaceAfter)}})
 	c.CreateTopic(topic, fmt.Sprintf("partitions=%d replicas=3 min.insync=2 segment.bytes=64KiB", partitions))
-	// The planner counts the replicas of __groups, and CLUSTER INFO does not. With eleven partitions, both are even.
 	c.CreateTopic("idle", "partitions=4")
 	h := newHistory()
 	w := startWorkload(t, c, h)
