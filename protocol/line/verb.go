@@ -56,6 +56,8 @@ const (
 	Tier
 	Mirror
 	Providers
+	Consume
+	Show
 	verbCount
 )
 
@@ -100,9 +102,11 @@ var verbs = [verbCount]struct {
 	Offsets:    {"OFFSETS", fields, 0, 0, "OFFSETS <topic>[/<partition>][@<position>]", true},
 	Plugin:     {"PLUGIN", fields, 0, 0, "PLUGIN LIST|INFO|RELOAD …", true},
 	Join:       {"JOIN", fields, 0, 0, "JOIN <group> <topic|pattern>… [member=<id>] [session=<time>]", true},
+	Consume:    {"CONSUME", fields, 0, 0, "CONSUME <group> <topic|pattern>…", true},
+	Show:       {"SHOW", fields, 0, 0, "SHOW topics|topic|groups|group|cluster|plugins|bridges|clients|problems …", true},
 	Accept:     {"ACCEPT", fields, 0, 0, "ACCEPT <group> <generation>", true},
 	Leave:      {"LEAVE", fields, 0, 0, "LEAVE <group>", true},
-	Commit:     {"COMMIT", fields, 0, 0, "COMMIT <group> <generation> <topic>/<partition>@<next>…, or COMMIT after BEGIN", true},
+	Commit:     {"COMMIT", fields, 0, 0, "COMMIT <group> <generation> <topic>/<partition>@<next>…, or COMMIT <group> [address…] after CONSUME, or COMMIT after BEGIN", true},
 	Begin:      {"BEGIN", fields, 0, 0, "BEGIN [id=<name> [after=<serial>]] [timeout=<time>]", true},
 	Abort:      {"ABORT", fields, 0, 0, "ABORT", true},
 	Committed:  {"COMMITTED", fields, 0, 0, "COMMITTED <group> [topic]", true},

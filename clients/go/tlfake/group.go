@@ -180,7 +180,7 @@ func (g *consumers) drop(id, reason string) {
 		s.leaveQueue(false) // its records go to other members
 		s.conn.endSub(string(s.sid))
 	} else if c := g.members[id]; c != nil {
-		c.send(func(dst []byte) []byte { return command.AppendFence(dst, g.name, reason) })
+		c.send(func(dst []byte) []byte { return line.AppendAsyncErr(dst, command.ErrFenced(reason), "JOIN "+g.name) })
 		g.remove(id)
 	}
 }
@@ -195,14 +195,16 @@ func (g *consumers) remove(id string) {
 
 // assign sends an ASSIGN. If a position is before the start of the log, it moves to the start.
 func (c *conn) assign(g *consumers, e group.Assign) {
+	starts := make([]group.StoredPosition, len(e.Positions))
 	for i, p := range e.Positions {
 		if t := c.server.topics[p.Topic]; t != nil && int(p.ID) < len(t.parts) && p.Next < t.parts[p.ID].start {
 			e.Positions[i].Next = t.parts[p.ID].start
 			// Step cannot fail here. Its effect Save needs no action, because this server stores nothing.
 			_, _ = g.state.Step(time.Now(), group.Trim{Position: e.Positions[i]})
 		}
+		starts[i].Position = e.Positions[i]
 	}
-	c.send(func(dst []byte) []byte { return command.AppendAssign(dst, g.name, e.Generation, e.Positions) })
+	c.send(func(dst []byte) []byte { return command.AppendAssign(dst, g.name, e.Generation, starts) })
 }
 
 // leaveGroups ends the memberships of a connection that has ended.
@@ -251,7 +253,7 @@ func (c *conn) join(cmd *line.Command) (string, *errcode.Error) {
 		return "", err
 	}
 	name, id, patterns, session := r.Group, r.Member, r.Patterns, r.Session
-	if c.groups[name] != "" {
+	if _, _, err := c.membership(cmd); err == nil {
 		return "", errcode.New(errcode.BadArgs, "this connection has joined group "+name, "send LEAVE first, or join on another connection")
 	}
 	g, _, err := c.server.ensureGroupLocked(name, group.DefaultSettings())
@@ -281,13 +283,14 @@ func (c *conn) join(cmd *line.Command) (string, *errcode.Error) {
 	return id + " " + strconv.FormatInt(int64(generation), 10), nil
 }
 
-// membership returns the group with this name and the connection's member id in it.
-func (c *conn) membership(name []byte) (*consumers, string, *errcode.Error) {
+// membership returns the group that a command names first, and the connection's member id in it.
+func (c *conn) membership(cmd *line.Command) (*consumers, string, *errcode.Error) {
+	name := cmd.Args[0]
 	id := c.groups[string(name)]
 	if g := c.server.groups[string(name)]; g != nil && id != "" && g.members[id] == c {
 		return g, id, nil
 	}
-	return nil, "", errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is not a member of group %s", errcode.Clip(name)), "send JOIN first")
+	return nil, "", command.ErrNoMember(cmd)
 }
 
 // leave handles LEAVE.
@@ -295,8 +298,12 @@ func (c *conn) leave(cmd *line.Command) (string, *errcode.Error) {
 	if err := command.Count(cmd, 1, 1); err != nil {
 		return "", err
 	}
-	g, id, err := c.membership(cmd.Args[0])
+	g, id, err := c.membership(cmd)
+	wasFenced := err != nil && c.groups[string(cmd.Args[0])] != ""
 	delete(c.groups, string(cmd.Args[0]))
+	if wasFenced {
+		return "", nil
+	}
 	if err == nil {
 		g.remove(id)
 		_ = g.step(group.Leave{Member: id}) // cannot fail for a member
@@ -309,7 +316,7 @@ func (c *conn) accept(cmd *line.Command) (string, *errcode.Error) {
 	if err := command.Count(cmd, 2, 2); err != nil {
 		return "", err
 	}
-	g, id, err := c.membership(cmd.Args[0])
+	g, id, err := c.membership(cmd)
 	if err != nil {
 		return "", err
 	}
@@ -325,7 +332,7 @@ func (c *conn) commit(cmd *line.Command) (string, *errcode.Error) {
 	if err := command.Count(cmd, 3, math.MaxInt); err != nil {
 		return "", err
 	}
-	g, id, err := c.membership(cmd.Args[0])
+	g, id, err := c.membership(cmd)
 	if err != nil {
 		return "", err
 	}

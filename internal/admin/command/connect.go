@@ -29,6 +29,7 @@ type Connect struct {
 	Address       string `json:"client_address,omitempty"` // with Relay: where the other broker's client is
 	RelayUser     string `json:"relay_user,omitempty"`     // with Relay: its user there
 	RelayIdentity string `json:"relay_identity,omitempty"` // with Relay: its identity, for the audit log
+	RelayTyped    bool   `json:"relay_typed,omitempty"`    // with Relay: it has sent no CONNECT
 }
 
 // ParseProof returns the credentials in the JSON of CONNECT. Connect does not have them, so that they are neither kept

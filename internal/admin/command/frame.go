@@ -75,10 +75,19 @@ func AppendRefusal(dst []byte, o *Options, cmd *line.Command, e *errcode.Error) 
 }
 
 // AppendAssign encodes the event ASSIGN.
-func AppendAssign(dst []byte, name string, generation group.Generation, positions []group.Position) []byte {
-	return appendEvent(dst, fmt.Sprintf("ASSIGN %s %d", name, generation), positions, func(dst []byte, p group.Position) []byte {
-		return address.AppendAddress(dst, p.Topic, p.ID, p.Next)
+func AppendAssign(dst []byte, name string, generation group.Generation, positions []group.StoredPosition) []byte {
+	return appendEvent(dst, fmt.Sprintf("ASSIGN %s %d", name, generation), positions, appendStart)
+}
+
+// AppendRelayedAssign encodes an ASSIGN for another broker's CONSUME, in which =<topic id> follows each address.
+func AppendRelayedAssign(dst []byte, name string, generation group.Generation, positions []group.StoredPosition) []byte {
+	return appendEvent(dst, fmt.Sprintf("ASSIGN %s %d", name, generation), positions, func(dst []byte, p group.StoredPosition) []byte {
+		return append(appendStart(dst, p), "="+p.TopicID...)
 	})
+}
+
+func appendStart(dst []byte, p group.StoredPosition) []byte {
+	return address.AppendAddress(dst, p.Topic, p.ID, p.Next)
 }
 
 // AppendRevoke encodes the event REVOKE.
@@ -107,8 +116,7 @@ func appendEvent[T any](dst []byte, head string, items []T, appendItem func([]by
 	return line.AppendEnd(dst)
 }
 
-// AppendFence encodes the end of a membership that the client has not asked for.
-func AppendFence(dst []byte, name, reason string) []byte {
-	return line.AppendAsyncErr(dst,
-		errcode.New(errcode.StaleGeneration, "this connection is not a member any more: "+reason, "send LEAVE, then JOIN again"), "JOIN "+name)
+// ErrFenced returns the error for the end of a membership that the client has not asked for.
+func ErrFenced(reason string) *errcode.Error {
+	return errcode.New(errcode.StaleGeneration, "this connection is not a member any more: "+reason, "send JOIN again")
 }

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"bytes"
 	"fmt"
 	"math"
 	"strconv"
@@ -15,7 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// ParseJoin parses JOIN <group> <topic|pattern>… [member=<id>] [session=<time>].
+// ParseJoin parses JOIN or CONSUME <group> <topic|pattern>… [member=<id>] [session=<time>].
 func ParseJoin(cmd *line.Command) (r request.Join, _ *errcode.Error) {
 	if err := Count(cmd, 2, math.MaxInt); err != nil {
 		return r, err
@@ -24,6 +25,9 @@ func ParseJoin(cmd *line.Command) (r request.Join, _ *errcode.Error) {
 	for _, arg := range cmd.Args[1:] {
 		key, value, option := strings.Cut(string(arg), "=")
 		switch {
+		case !option && strings.ContainsAny(key, "/@"):
+			return r, errcode.New(errcode.BadName, fmt.Sprintf("%q is no topic, and a group reads whole topics from its committed offsets", errcode.Clip(key)),
+				"name the bare topic; GROUP SEEK resets the offsets")
 		case !option:
 			r.Patterns = append(r.Patterns, key)
 		case key == "member" && value != "":
@@ -36,8 +40,11 @@ func ParseJoin(cmd *line.Command) (r request.Join, _ *errcode.Error) {
 			}
 			r.Session = d
 		default:
-			return r, badArgs(line.Join, "%q is not an option of JOIN", errcode.Clip(arg))
+			return r, badArgs(cmd.Verb, "%q is not an option of %s", errcode.Clip(arg), cmd.Verb)
 		}
+	}
+	if len(r.Patterns) == 0 {
+		return r, badArgs(cmd.Verb, "%s names no topic", cmd.Verb)
 	}
 	return r, nil
 }
@@ -78,4 +85,64 @@ func ParsePositions(args [][]byte) (all []group.Position, _ *errcode.Error) {
 		all = append(all, group.Position{Partition: group.Partition{Topic: string(addr.Topic), ID: addr.Partition}, Next: record.Offset(addr.Position.N)})
 	}
 	return all, nil
+}
+
+// IsCommitThrough reports whether a COMMIT with a group has a form of CONSUME, which names no generation.
+func IsCommitThrough(cmd *line.Command) bool {
+	return len(cmd.Args) == 1 || bytes.ContainsAny(cmd.Args[1], "/@")
+}
+
+// ParseCommitThrough parses the addresses in COMMIT <group> [<address>…], and returns the positions after these records.
+func ParseCommitThrough(cmd *line.Command) ([]group.Position, *errcode.Error) {
+	var all []group.Position
+	for _, arg := range cmd.Args[1:] {
+		addr, err := address.Parse(arg)
+		if err != nil || addr.Partition == partition.None || addr.Position.Kind != address.Offset || addr.Position.N == math.MaxInt64 {
+			return nil, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is not the address of a record, and CONSUME needs no generation", errcode.Clip(arg)),
+				fmt.Sprintf("send COMMIT %s, alone or with the address in a MSG", cmd.Args[0]))
+		}
+		at := group.Partition{Topic: string(addr.Topic), ID: addr.Partition}
+		all = append(all, group.Position{Partition: at, Next: record.Offset(addr.Position.N) + 1})
+	}
+	return all, nil
+}
+
+// ErrNoConsumer returns the error for a COMMIT without a generation in a group that the connection does not consume.
+func ErrNoConsumer(cmd *line.Command, hasJoined bool) *errcode.Error {
+	if hasJoined {
+		return errcode.New(errcode.BadArgs, "after JOIN, a COMMIT needs the generation and the next offsets",
+			"use COMMIT <group> <generation> <topic>/<partition>@<next>…")
+	}
+	return errNoMember(cmd, "send CONSUME first")
+}
+
+// ErrNoMember returns the error for a member's command in a group that the connection has not joined.
+func ErrNoMember(cmd *line.Command) *errcode.Error {
+	if cmd.Verb == line.Leave {
+		return errNoMember(cmd, "there is nothing to leave")
+	}
+	return errNoMember(cmd, "send JOIN first")
+}
+
+func errNoMember(cmd *line.Command, hint string) *errcode.Error {
+	return errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is not a member of group %s", errcode.Clip(cmd.Args[0])), hint)
+}
+
+// ParseRelayedEvent parses the text after ASSIGN or REVOKE, as a broker sends it for another broker's CONSUME.
+func ParseRelayedEvent(detail []byte) (_ group.Generation, all []group.StoredPosition, ok bool) {
+	words := bytes.Fields(detail)
+	if len(words) < 2 {
+		return 0, nil, false
+	}
+	for _, word := range words[2:] {
+		text, topicID, _ := bytes.Cut(word, []byte("="))
+		addr, err := address.Parse(text)
+		if err != nil || addr.Partition == partition.None {
+			return 0, nil, false
+		}
+		at := group.Position{Partition: group.Partition{Topic: string(addr.Topic), ID: addr.Partition}, Next: record.Offset(addr.Position.N)}
+		all = append(all, group.StoredPosition{Position: at, TopicID: string(topicID)})
+	}
+	generation, err := ParseGeneration(words[1])
+	return generation, all, err == nil
 }

@@ -15,13 +15,16 @@ type Join struct {
 	Patterns []string      // topics, which may have wildcards
 	Member   string        // id of a member that may return; empty: a new one
 	Session  time.Duration // 0: the default
+	Release  time.Duration // the time to accept a REVOKE; 0: Session
 }
 
 const (
 	// SessionDefault is how long a member may be silent, unless it names another time.
 	SessionDefault = 10 * time.Second
-	sessionMin     = time.Second
-	sessionMax     = time.Hour
+	// ReleaseTyped is how long a person may take to accept a REVOKE.
+	ReleaseTyped = 10 * time.Minute
+	sessionMin   = time.Second
+	sessionMax   = time.Hour
 	// patternsMax limits the topics and patterns of one member.
 	patternsMax = 1000
 )
@@ -33,9 +36,9 @@ func (r *Join) Check() *errcode.Error {
 	}
 	switch {
 	case len(r.Patterns) == 0:
-		return errcode.New(errcode.BadArgs, "JOIN names no topic", "use JOIN <group> <topic|pattern>…")
+		return errcode.New(errcode.BadArgs, "the member names no topic", "name a topic or a pattern")
 	case len(r.Patterns) > patternsMax:
-		return errcode.New(errcode.LimitExceeded, fmt.Sprintf("JOIN names %d topics", len(r.Patterns)),
+		return errcode.New(errcode.LimitExceeded, fmt.Sprintf("the member names %d topics", len(r.Patterns)),
 			fmt.Sprintf("name at most %d, or use a pattern", patternsMax))
 	case r.Session < sessionMin || r.Session > sessionMax:
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("session=%s is out of range", address.FormatDuration(r.Session)), "choose 1s to 1h")

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
 // Tick ends sessions and computes the assignment again if something has changed. Call it soon after other events, and at
@@ -41,7 +43,7 @@ func (g *Group) fenceSlow(now time.Time) {
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(slow)) {
-		g.effects = append(g.effects, Fence{id, "it did not release its partitions within its session timeout"})
+		g.effects = append(g.effects, Fence{id, "it did not release its partitions within " + address.FormatDuration(g.members[id].releaseTime())})
 		g.remove(g.members[id])
 	}
 }

@@ -20,13 +20,15 @@ type Join struct {
 	Static   bool     // Member was chosen by the client, which may return with it
 	Patterns []string // topics to read; with the wildcards of SUB
 	Session  time.Duration
+	Release  time.Duration // the time to accept a Revoke; 0: Session
 }
 
 func (e Join) apply(g *Group, _ time.Time) error {
 	m := g.members[e.Member]
 	if m == nil {
 		g.members[e.Member] = &member{
-			id: e.Member, user: e.User, static: e.Static, patterns: e.Patterns, session: e.Session, connected: true, owned: make(map[Partition]bool),
+			id: e.Member, user: e.User, static: e.Static, patterns: e.Patterns, session: e.Session, release: e.Release,
+			connected: true, owned: make(map[Partition]bool),
 		}
 		g.stale = true
 		return nil
@@ -38,6 +40,7 @@ func (e Join) apply(g *Group, _ time.Time) error {
 	g.stale = g.stale || !slices.Equal(m.patterns, e.Patterns)
 	m.patterns = e.Patterns
 	m.session = e.Session
+	m.release = e.Release
 	m.connected = true
 	m.returned = true
 	m.expires = time.Time{}

@@ -11,6 +11,7 @@
 package group
 
 import (
+	"cmp"
 	"errors"
 	"iter"
 	"maps"
@@ -125,6 +126,7 @@ type member struct {
 	static    bool // the client chose the id and can return with it
 	patterns  []string
 	session   time.Duration
+	release   time.Duration // see Join
 	connected bool
 	returned  bool      // connected again, without an Assign since
 	expires   time.Time // end of the session of a member that mayExpire
@@ -146,7 +148,7 @@ func (m *member) reads(topic string) bool {
 // releaseTime returns how long the member may take to release a revoked partition.
 func (m *member) releaseTime() time.Duration {
 	if m.kafka == nil {
-		return m.session
+		return cmp.Or(m.release, m.session)
 	}
 	return time.Duration(m.kafka.ReleaseMS) * time.Millisecond
 }

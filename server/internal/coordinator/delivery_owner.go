@@ -55,13 +55,13 @@ func (s *sender) joinLocked(m *Consumer) {
 }
 
 // Assign implements Member.
-func (m *Consumer) Assign(_ string, generation group.Generation, positions []group.Position) {
+func (m *Consumer) Assign(_ string, generation group.Generation, positions []group.StoredPosition) {
 	s := m.sender
 	for _, at := range positions {
 		if old := s.parts.byName[at.Partition]; old != nil {
 			s.removeLocked(old)
 		}
-		p := s.newPartition(s.group.state.Stored(at.Partition), nil)
+		p := s.newPartition(at, nil)
 		p.owner = m
 		p.pausedUntil = s.delays[p.logID()]
 		s.stampLocked(p)

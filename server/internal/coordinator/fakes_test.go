@@ -216,7 +216,7 @@ type fakeMember struct {
 	notices    []string
 }
 
-func (m *fakeMember) Assign(_ string, generation group.Generation, positions []group.Position) {
+func (m *fakeMember) Assign(_ string, generation group.Generation, positions []group.StoredPosition) {
 	m.generation = generation
 	for _, p := range positions {
 		m.starts = append(m.starts, p.Next)

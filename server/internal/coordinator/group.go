@@ -147,7 +147,7 @@ func (g *Group) runLocked(effects []group.Effect) {
 		switch e := e.(type) {
 		case group.Assign:
 			if m := g.native.members[e.Member]; m != nil {
-				m.Assign(g.meta.Name, e.Generation, g.aboveLogStartLocked(m, e.Positions))
+				m.Assign(g.meta.Name, e.Generation, g.startsLocked(m, e.Positions))
 			}
 		case group.Revoke:
 			if m := g.native.members[e.Member]; m != nil {

@@ -70,7 +70,7 @@ func (c *Coordinator) Join(ctx context.Context, r request.Join, from Joiner, m M
 	conn := &session{client: from.Client, timeout: r.Session, joined: now, refusal: from.Refusal}
 	g.native.addLocked(r.Member, nil, conn, r.Patterns) // effects of the Join are not for the new client
 	g.topics.stale = true
-	g.stepLocked(now, group.Join{Member: r.Member, User: from.User, Static: static, Patterns: r.Patterns, Session: r.Session})
+	g.stepLocked(now, group.Join{Member: r.Member, User: from.User, Static: static, Patterns: r.Patterns, Session: r.Session, Release: r.Release})
 	g.native.members[r.Member] = m
 	return &Membership{group: g, member: m, ID: r.Member}, g.state.Generation(), nil
 }
@@ -82,8 +82,13 @@ func (m *Membership) Start() {
 	m.group.scheduleLocked(0)
 }
 
-// HasMoved reports whether the membership has ended with the term of its coordinator.
-func (m *Membership) HasMoved() bool { return !m.group.env.stateLog.Runs() }
+// HasEnded reports whether the membership has ended, also with the term of its coordinator.
+func (m *Membership) HasEnded() bool {
+	g := m.group
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return !g.env.stateLog.Runs() || g.native.members[m.ID] != m.member
+}
 
 // step applies an event of this member, unless another client has taken its place.
 func (m *Membership) step(e group.Event) *errcode.Error {

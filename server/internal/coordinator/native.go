@@ -17,7 +17,7 @@ import (
 // Member is the client of a membership. Its methods are called with the group locked: they must not block or call the
 // coordinator.
 type Member interface {
-	Assign(name string, generation group.Generation, positions []group.Position)
+	Assign(name string, generation group.Generation, positions []group.StoredPosition)
 	Revoke(name string, generation group.Generation, partitions []group.Partition)
 	// Report passes on an error after which the membership continues.
 	Report(name string, fault *errcode.Error)

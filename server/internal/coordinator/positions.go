@@ -231,3 +231,13 @@ func (g *Group) aboveLogStartLocked(m Member, positions []group.Position) []grou
 	}
 	return positions
 }
+
+// startsLocked returns where a member begins in the partitions that it gets.
+func (g *Group) startsLocked(m Member, positions []group.Position) []group.StoredPosition {
+	starts := make([]group.StoredPosition, len(positions))
+	for i, p := range g.aboveLogStartLocked(m, positions) {
+		starts[i] = g.state.Stored(p.Partition)
+		starts[i].Next = p.Next
+	}
+	return starts
+}

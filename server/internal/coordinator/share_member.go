@@ -250,13 +250,13 @@ func (m *shareMember) releaseLocked() {
 
 // The member learns of its end from the answer to its next heartbeat, and owns no partitions.
 
-func (m *shareMember) Fence(_, _ string)                                { m.releaseLocked() }
-func (m *shareMember) Moved(string)                                     { m.releaseLocked() }
-func (m *shareMember) Idle(now time.Time) time.Duration                 { return now.Sub(m.renewed) }
-func (*shareMember) Ping()                                              {}
-func (*shareMember) Report(string, *errcode.Error)                      {}
-func (*shareMember) Assign(string, group.Generation, []group.Position)  {}
-func (*shareMember) Revoke(string, group.Generation, []group.Partition) {}
+func (m *shareMember) Fence(_, _ string)                                     { m.releaseLocked() }
+func (m *shareMember) Moved(string)                                          { m.releaseLocked() }
+func (m *shareMember) Idle(now time.Time) time.Duration                      { return now.Sub(m.renewed) }
+func (*shareMember) Ping()                                                   {}
+func (*shareMember) Report(string, *errcode.Error)                           {}
+func (*shareMember) Assign(string, group.Generation, []group.StoredPosition) {}
+func (*shareMember) Revoke(string, group.Generation, []group.Partition)      {}
 
 // shareStateLocked returns Kafka's name for the state of a share group.
 func (g *Group) shareStateLocked() string {

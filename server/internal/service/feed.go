@@ -56,6 +56,9 @@ func (s *Subscription) find(ctx context.Context, t *broker.Topic, fallback addre
 	if s.readsSubjects(t) {
 		start.Filter = source{t, s.name, s.client.svc.opt.Subjects}.filter
 	}
+	if s.assigned != nil {
+		start.Offsets = s.assigned.Starts
+	}
 	return topiccursor.Find(ctx, t, start)
 }
 
@@ -246,8 +249,8 @@ const offlinePause = time.Second
 // the next call of Deliver then retries.
 func (s *Subscription) Skip(ctx context.Context, failed *handle.Cursor, err error) bool {
 	cur := (*cursor.Cursor)(failed)
-	s.turns.Note(err)
-	if fault := cursor.ReadFailed(cur.Partition(), err); fault.Code != errcode.StorageUnavailable || s.stalls.note(cur, err) {
+	s.cold.turns.Note(err)
+	if fault := cursor.ReadFailed(cur.Partition(), err); fault.Code != errcode.StorageUnavailable || s.cold.stalls.note(cur, err) {
 		s.to.Report(fault)
 	}
 	var damage *logio.CorruptError

@@ -6,8 +6,15 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
+
+// coldReads is a subscription's state for reads from object storage.
+type coldReads struct {
+	turns  tier.Turns
+	stalls stalls
+}
 
 // ReadContext returns the context for the reads in one call of Feed.Deliver. With it, a slow bucket does not delay the other
 // partitions. The last call waits, because no retry follows it.
@@ -15,7 +22,7 @@ func (s *Subscription) ReadContext(ctx context.Context, cur *handle.Cursor) cont
 	if !(*cursor.Cursor)(cur).Partition().IsTiered() || isClosed(s.draining) {
 		return ctx
 	}
-	return s.turns.Context(ctx)
+	return s.cold.turns.Context(ctx)
 }
 
 // stalls has the tiered partitions at which a subscription has had errors. It is safe for concurrent use.

@@ -12,12 +12,18 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
-	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // Subscriber is a front end's side of a subscription.
 type Subscriber interface {
 	live.Subscriber
+	Reader
+	// JoinQueue is called when a topic matches a queue subscription, whose group reads it. It must not block.
+	JoinQueue()
+}
+
+// Reader is the part of a Subscriber that gets records from logs.
+type Reader interface {
 	// Go runs f in the background. ctx ends with the client, which waits for f.
 	Go(f func(ctx context.Context))
 	// NewFeed returns the receiver for the records of one topic.
@@ -30,8 +36,6 @@ type Subscriber interface {
 	// Revoke ends the subscription, because the client has lost the permission for it, or the server has no memory for a
 	// new topic. It must not block.
 	Revoke(*errcode.Error)
-	// JoinQueue is called when a topic matches a queue subscription, whose group reads it. It must not block.
-	JoinQueue()
 }
 
 // SubscribeOptions limit the live messages of a subscription.
@@ -45,9 +49,10 @@ type SubscribeOptions struct {
 // methods are safe for concurrent use.
 type Subscription struct {
 	client   *Client
-	to       Subscriber
+	to       Reader // a Subscriber, unless assigned is set
 	ask      *request.Sub
-	name     string // the subject in ask
+	assigned *Assigned // nil: the client has sent ask
+	name     string    // the subject in ask
 	dialect  Dialect
 	liveSub  *live.Sub     // entry in the router of live subjects; nil: it gets no live messages
 	topicSub *live.Sub     // entry in watchers.byName; nil: liveSub serves as that, or no topic can match
@@ -66,8 +71,7 @@ type Subscription struct {
 	feeds map[string]*feed // the newest of each topic, by its name
 	bytes int              // that it counts against the budget
 
-	stalls stalls
-	turns  tier.Turns
+	cold coldReads
 }
 
 // Subscribe checks a request and returns a subscription that has no effect yet. r must not change afterwards.
@@ -77,10 +81,9 @@ func (c *Client) Subscribe(r *request.Sub, o SubscribeOptions, to Subscriber) (*
 		return nil, errcode.New(errcode.NotSupported, "the auth callout is not supported, so this service would never be asked",
 			"use auth.oidc or an auth plugin; see docs/reference/sso.md")
 	}
-	s := &Subscription{
-		client: c, to: to, ask: r, name: name, dialect: c.dialect, stop: make(chan struct{}), draining: make(chan struct{}),
-		access: c.svc.changes.count.Load(), relayed: o.RecordsOnly,
-	}
+	s := c.newSubscription(r, to)
+	s.dialect = c.dialect
+	s.relayed = o.RecordsOnly
 	err := s.refusal(c.Authorize)
 	never := neverTopic(name, c.svc.opt.LiveSubjects)
 	if err == nil && !r.IsBare() {
@@ -106,6 +109,13 @@ func (c *Client) Subscribe(r *request.Sub, o SubscribeOptions, to Subscriber) (*
 		return nil, err
 	}
 	return s, nil
+}
+
+func (c *Client) newSubscription(r *request.Sub, to Reader) *Subscription {
+	return &Subscription{
+		client: c, to: to, ask: r, name: string(r.From.Topic), stop: make(chan struct{}), draining: make(chan struct{}),
+		access: c.svc.changes.count.Load(),
+	}
 }
 
 // neverTopic reports whether no topic can match pattern, either because of a token that topic names cannot contain or
@@ -264,6 +274,9 @@ func (s *Subscription) readsSubjects(t *broker.Topic) bool {
 // topic that records subjects only if it is the topic's name. To NATS libraries, all of its subjects are live.
 // A kept copy is read only by its name, which is an ordinary subject to those libraries too.
 func (s *Subscription) reads(t *broker.Topic) bool {
+	if s.assigned != nil {
+		return t.Meta.ID == s.assigned.TopicID && t.Meta.Name == s.name
+	}
 	if t.Set.IsKept && (s.name != t.Meta.Name || s.dialect.Library && s.ask.IsBare()) {
 		return false
 	}
@@ -292,7 +305,7 @@ func (s *Subscription) addTopic(t *broker.Topic) {
 		return
 	}
 	if s.ask.Queue != "" {
-		s.to.JoinQueue()
+		s.to.(Subscriber).JoinQueue()
 		return
 	}
 	s.reviewing.Lock()

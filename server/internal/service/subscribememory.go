@@ -21,6 +21,7 @@ const (
 	feedBytes         = 1 << 10 // for each topic
 	withheldBytes     = 256     // for each topic that the client may not consume
 	cursorBytes       = 512     // for each partition
+	claimBytes        = 256     // for each partition of a member
 	stackBytes        = 8 << 10 // for the goroutine of a feed that never joins the waitlist
 )
 
@@ -69,6 +70,9 @@ func (s *Subscription) checkRoomForNew() *errcode.Error {
 
 // bytesOfFeed estimates the memory for reading a topic.
 func (s *Subscription) bytesOfFeed(t *broker.Topic) int {
+	if s.assigned != nil {
+		return s.assigned.bytes()
+	}
 	if s.ask.From.Partition != partition.None {
 		return feedBytes + cursorBytes + stackBytes
 	}

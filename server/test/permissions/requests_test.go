@@ -100,7 +100,7 @@ var rows = []row{
 	{"METADATA", "describe topic:orders", shown + `"orders"`},
 	{"METADATA orders", "describe topic:orders", "partitions"},
 
-	{"JOIN clerks orders", member, "+OK"},
+	{"JOIN clerks orders", member, "+OK"}, {"CONSUME clerks orders", member, "+OK"}, {"COMMIT clerks", login, "STALE_GENERATION"},
 	{"ACCEPT clerks 1", login, "STALE_GENERATION"}, {"COMMIT clerks 1 orders/0@1", login, "STALE_GENERATION"}, {"LEAVE clerks", login, "STALE_GENERATION"},
 	{"BEGIN\r\nABORT", login, "+OK"}, {"ABORT", login, "TRANSACTION_STATE"}, {"COMMIT", login, "TRANSACTION_STATE"},
 	{"BEGIN id=typed\r\nCOMMIT", "produce transaction:typed", "+OK"},

@@ -92,8 +92,9 @@ func revokeFetch(w *world) {
 }
 
 func revokeMemberships(w *world) {
-	w.do("TOPIC CREATE joined", "GROUP CREATE joined", "GROUP CREATE joined:q share=records ack=none")
-	for group, command := range map[string]string{"joined": "JOIN joined joined member=m session=5m", "joined:q": "SUB joined q 1"} {
+	w.do("TOPIC CREATE joined", "GROUP CREATE joined", "GROUP CREATE consumed", "GROUP CREATE joined:q share=records ack=none")
+	commands := map[string]string{"joined": "JOIN joined joined member=m session=5m", "consumed": "CONSUME consumed joined", "joined:q": "SUB joined q 1"}
+	for group, command := range commands {
 		w.avoid(group)
 		for i, rule := range []string{"consume topic:joined", "consume group:" + group} {
 			u := w.add(strings.ReplaceAll(group, ":", "-")+string(rune('a'+i)), "consume topic:joined", "consume group:"+group)

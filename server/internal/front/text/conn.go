@@ -104,6 +104,7 @@ func (c *conn) run(refusal *errcode.Error) {
 		return
 	}
 	c.guard(c.subs.endAll) // stop its subscriptions
+	c.guard(c.disconnectConsumers)
 	c.tasks.Wait()
 	c.guard(c.leaveQueues)
 }
@@ -123,6 +124,11 @@ func (c *conn) guard(f func()) (returned bool) {
 // task runs f in a goroutine. The connection waits for it before it ends.
 func (c *conn) task(f func()) {
 	c.tasks.Go(func() { c.guard(f) })
+}
+
+// detach runs f without the caller's locks. The server waits for it, and not the connection, which may be ending.
+func (c *conn) detach(f func()) {
+	c.srv.serving.Go(func() { c.guard(f) })
 }
 
 // aside runs f in another goroutine and waits for it. The reader's stack stays small, which matters for idle connections.

@@ -13,16 +13,24 @@ import (
 
 // feed sends the records of one topic to a subscription.
 type feed struct {
-	of  *subscription
-	own *echo.Reader // skips the records that this connection publishes; nil: no record is skipped
+	conn *conn
+	core *service.Subscription
+	to   recordSender
+	own  *echo.Reader // skips the records that this connection publishes; nil: no record is skipped
 
 	stopped atomic.Bool
+}
+
+// recordSender is a subscription, or the reader of a consumer.
+type recordSender interface {
+	// sendRecord queues a record. It returns false if no more records are wanted.
+	sendRecord(from *handle.Partition, off record.Offset, r *record.Record) bool
 }
 
 // NewFeed implements service.Subscriber. After CONNECT {"echo":false}, the feed skips the records that this connection
 // publishes from now on.
 func (s *subscription) NewFeed(topicID string) service.Feed {
-	f := &feed{of: s}
+	f := &feed{conn: s.conn, core: s.core, to: s}
 	if !s.f.Opt.Echo {
 		f.own = s.conn.subs.echo.NewReader(topicID)
 	}
@@ -37,21 +45,21 @@ func (f *feed) Close() { f.own.Close() }
 
 // Deliver implements service.Feed.
 func (f *feed) Deliver(cur *handle.Cursor) bool {
-	s, end := f.of, cur.Partition().ReadBound()
-	ctx := s.core.ReadContext(s.conn.ctx, cur)
+	end := cur.Partition().ReadBound()
+	ctx := f.core.ReadContext(f.conn.ctx, cur)
 	cur.Meter()
 	defer cur.Yield()
 	var r record.Record
 	for {
-		if !s.conn.waitFeedRoom(s.core.Done(), cur, &r) || f.stopped.Load() {
+		if !f.conn.waitFeedRoom(f.core.Done(), cur, &r) || f.stopped.Load() {
 			return false
 		}
 		off, ok, err := cur.Record(ctx, end, &r)
 		f.own.Truncate(cur.Partition())
 		switch {
-		case s.conn.ctx.Err() != nil:
+		case f.conn.ctx.Err() != nil:
 			return false
-		case err != nil && !s.core.Skip(s.conn.ctx, cur, err):
+		case err != nil && !f.core.Skip(f.conn.ctx, cur, err):
 			return true
 		case err != nil:
 			end = cur.Partition().ReadBound() // the log may have been truncated
@@ -69,11 +77,15 @@ func placeOf(p *handle.Partition, off record.Offset) command.Place {
 
 // send sends one record, or skips it if the feed hides it. It returns false if the subscription has ended.
 func (f *feed) send(cur *handle.Cursor, off record.Offset, r *record.Record) bool {
-	s := f.of
 	if f.own.Hides(cur.Partition().Name.ID, off) {
-		return !isClosed(s.core.Done())
+		return !isClosed(f.core.Done())
 	}
-	sent := s.out.Send(func(dst []byte) []byte { return s.f.Append(dst, placeOf(cur.Partition(), off), r) })
+	return f.to.sendRecord(cur.Partition(), off, r)
+}
+
+// sendRecord implements recordSender.
+func (s *subscription) sendRecord(from *handle.Partition, off record.Offset, r *record.Record) bool {
+	sent := s.out.Send(func(dst []byte) []byte { return s.f.Append(dst, placeOf(from, off), r) })
 	if sent == outbox.QueuedLast {
 		s.unregister()
 	}

@@ -1,12 +1,14 @@
 package text
 
 import (
+	"cmp"
 	"fmt"
 	"math"
-	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/admin/command"
+	"github.com/trunkline-mq/trunkline/internal/admin/request"
 	"github.com/trunkline-mq/trunkline/internal/rules/group"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -19,29 +21,31 @@ import (
 
 // memberships are the groups that a connection has joined.
 type memberships struct {
-	joined    map[string]*service.Membership // by name; only the reader uses them
-	elsewhere relay.Sessions                 // of groups that other brokers run
-	relayed   []string                       // topics that existed when the client of another broker sent the next SUB; only the reader uses them
-	gone      bool                           // the client of another broker has ended its connection; only the reader uses it
-	pulls     jsapi.ForwardedPulls
-	held      *heldAcks // nil before the first one; only the reader uses them
+	joined      map[string]*service.Membership // by name; only the reader uses them
+	consumers   consumers
+	inputAtPing atomic.Int64   // keepalive.lastInput at the last PING of another broker
+	elsewhere   relay.Sessions // of groups that other brokers run
+	relayed     []string       // topics that existed when the client of another broker sent the next SUB; only the reader uses them
+	gone        bool           // the client of another broker has ended its connection; only the reader uses it
+	pulls       jsapi.ForwardedPulls
+	held        *heldAcks // nil before the first one; only the reader uses them
 }
 
-// handleJoin handles JOIN <group> <topic|pattern>… [member=<id>] [session=<time>].
+// handleJoin handles JOIN <group> <topic|pattern>… [member=<id>] [session=<time>], and the CONSUME of another broker's client.
 func (c *conn) handleJoin(cmd *line.Command) {
 	if !c.box.WaitAnswered(c.stop) { // the events must follow the answer
 		return
 	}
-	r, err := command.ParseJoin(cmd)
-	name := r.Group
-	if old := c.groups.joined[name]; err == nil && old != nil && !old.HasMoved() {
-		err = errcode.New(errcode.BadArgs, "this connection has joined group "+name, "send LEAVE first, or join on another connection")
-	}
+	r, err := c.parseJoin(cmd)
 	if err != nil {
 		c.fail(cmd, err)
 		return
 	}
-	m, generation, err := c.client.Join(c.ctx, r, c.program(), member{c, c.opt.Relay})
+	to := &member{conn: c, relay: c.opt.Relay, isFollowed: cmd.Verb == line.Consume}
+	if to.isFollowed && c.isTyped() {
+		to.relaySession = cmp.Or(r.Session, request.SessionDefault)
+	}
+	m, generation, err := c.client.Join(c.ctx, r, c.program(), to)
 	if err != nil {
 		c.fail(cmd, err)
 		return
@@ -49,9 +53,41 @@ func (c *conn) handleJoin(cmd *line.Command) {
 	if c.groups.joined == nil {
 		c.groups.joined = make(map[string]*service.Membership)
 	}
-	c.groups.joined[name] = m
-	c.reply(cmd, m.ID+" "+strconv.FormatInt(int64(generation), 10), nil)
+	c.groups.joined[r.Group] = m
+	c.reply(cmd, joinAnswer(m.ID, generation), nil)
 	m.Start()
+}
+
+// joinAnswer returns the text after +OK.
+func joinAnswer(id string, generation group.Generation) string {
+	return fmt.Sprintf("%s %d", id, generation)
+}
+
+// parseJoin parses JOIN or CONSUME, and refuses a second membership in one group.
+func (c *conn) parseJoin(cmd *line.Command) (request.Join, *errcode.Error) {
+	r, err := command.ParseJoin(cmd)
+	if err != nil {
+		return r, err
+	}
+	if c.groups.consumers.find(cmd.Args[0]) != nil || c.memberID(r.Group) != "" {
+		return r, errJoined(r.Group)
+	}
+	delete(c.groups.joined, r.Group) // a membership that has ended
+	if cmd.Verb == line.Consume || r.Session == 0 && c.isTyped() {
+		r.Release = request.ReleaseTyped
+	}
+	return r, nil
+}
+
+func errJoined(name string) *errcode.Error {
+	return errcode.New(errcode.BadArgs, "this connection has joined group "+name, "send LEAVE first, or join on another connection")
+}
+
+// isTyped reports whether the client has sent no CONNECT, and so is probably a person. For a relay, that is the client of
+// the other broker.
+func (c *conn) isTyped() bool {
+	ask := c.seen.client.Load()
+	return ask == nil || ask.Relay && ask.RelayTyped
 }
 
 // program describes the program at the other end, or the one for which another broker acts.
@@ -79,7 +115,7 @@ func (c *conn) membership(cmd *line.Command, least, most int) (*service.Membersh
 	if m := c.groups.joined[string(name)]; m != nil {
 		return m, nil
 	}
-	return nil, errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is not a member of group %s", errcode.Clip(name)), "send JOIN first")
+	return nil, command.ErrNoMember(cmd)
 }
 
 // handleLeave handles LEAVE <group>.
@@ -90,7 +126,7 @@ func (c *conn) handleLeave(cmd *line.Command) {
 	m, err := c.membership(cmd, 1, 1)
 	if err == nil {
 		delete(c.groups.joined, string(cmd.Args[0]))
-		err = m.Leave()
+		_ = m.Leave() // it fails only if the membership has ended already
 	}
 	c.reply(cmd, "", err)
 }
@@ -113,6 +149,9 @@ func (c *conn) handleCommit(cmd *line.Command) {
 	switch {
 	case len(cmd.Args) == 0:
 		c.commitTransaction(cmd)
+	case c.handleForConsumer(cmd):
+	case command.IsCommitThrough(cmd):
+		c.fail(cmd, command.ErrNoConsumer(cmd, c.memberID(string(cmd.Args[0])) != ""))
 	case c.pub.transaction != nil:
 		c.reply(cmd, "staged", c.stagePositions(cmd))
 	case !c.relayed(cmd):
@@ -133,14 +172,19 @@ func (c *conn) commitPositions(cmd *line.Command) {
 		c.fail(cmd, err)
 		return
 	}
-	stored := c.box.Reserve(outbox.Request{Memory: len(positions) * positionBytes})
-	m.Commit(generation, positions, func(err *errcode.Error) {
+	m.Commit(generation, positions, c.answerCommit(len(positions)))
+}
+
+// answerCommit reserves the answer to a commit of some positions, and returns the function that completes it.
+func (c *conn) answerCommit(positions int) func(*errcode.Error) {
+	stored := c.box.Reserve(outbox.Request{Memory: positions * positionBytes})
+	return func(err *errcode.Error) {
 		if err != nil {
 			stored.Complete(nil, line.AppendErr(nil, err))
 			return
 		}
 		stored.Complete(nil, []byte("+OK\r\n"))
-	})
+	}
 }
 
 // positionBytes is roughly the memory of one position in a commit that is being stored.
@@ -150,11 +194,20 @@ const positionBytes = 100
 type member struct {
 	conn  *conn
 	relay bool // see options
+	// isFollowed means that another broker follows the events for its client, and reads the records.
+	isFollowed bool
+	// relaySession is set if that client is a person, whose silence does not count. After this time without a sign of
+	// life, the relay ends in place of the membership, so that the other broker joins again.
+	relaySession time.Duration
 }
 
 // Assign implements service.Member.
-func (m member) Assign(name string, generation group.Generation, positions []group.Position) {
-	m.conn.box.Send(func(dst []byte) []byte { return command.AppendAssign(dst, name, generation, positions) })
+func (m member) Assign(name string, generation group.Generation, positions []group.StoredPosition) {
+	encode := command.AppendAssign
+	if m.isFollowed {
+		encode = command.AppendRelayedAssign
+	}
+	m.conn.box.Send(func(dst []byte) []byte { return encode(dst, name, generation, positions) })
 }
 
 // Revoke implements service.Member.
@@ -169,7 +222,11 @@ func (m member) Report(name string, fault *errcode.Error) {
 
 // Fence implements service.Member.
 func (m member) Fence(name, reason string) {
-	m.conn.box.Send(func(dst []byte) []byte { return command.AppendFence(dst, name, reason) })
+	if m.relaySession > 0 && m.Idle(time.Now()) >= m.relaySession {
+		m.conn.dropRelay()
+		return
+	}
+	m.Report(name, command.ErrFenced(reason))
 }
 
 // Moved implements service.Member.
@@ -197,5 +254,12 @@ func (c *conn) leaveGroups() {
 	for _, m := range c.groups.joined {
 		m.Disconnect()
 	}
+	c.disconnectConsumers()
 	c.groups.elsewhere.Close(!c.down.Load())
+}
+
+func (c *conn) disconnectConsumers() {
+	for _, k := range c.groups.consumers.list() {
+		k.disconnect()
+	}
 }

@@ -85,10 +85,10 @@ func (q *queueMember) joinElsewhere(session *relay.Session, at relay.Target) *er
 		Pattern: string(s.From.Topic), Queue: s.Queue, SID: string(s.SID), Existing: q.existing, Out: &s.out,
 		Lost: func(last bool) {
 			if last {
-				q.detach(s.unregister)
+				s.conn.detach(s.unregister)
 				return
 			}
-			q.detach(q.rejoin)
+			q.sub.conn.detach(q.rejoin)
 		},
 	})
 	if err == nil {
@@ -137,27 +137,37 @@ func (q *queueMember) rejoin() {
 // keepJoining retries until the subscription is a member. It reports temporary errors only after the time quiet.
 func (q *queueMember) keepJoining(quiet time.Duration) {
 	s := q.sub
-	for begin := time.Now(); ; {
+	join := func() *errcode.Error {
 		err := q.join(false)
 		if err == nil {
 			q.start()
-			return
 		}
-		if !err.Code.Retriable() {
-			s.Refuse(err)
-			return
+		return err
+	}
+	if err := s.conn.retryJoin(join, quiet, s.Report, s.core.Done()); err != nil {
+		s.Refuse(err)
+	}
+}
+
+// retryJoin calls join until it succeeds, or ended is closed. It returns an error that a retry cannot cure, and reports
+// others only after the time quiet.
+func (c *conn) retryJoin(join func() *errcode.Error, quiet time.Duration, report func(*errcode.Error), ended <-chan struct{}) *errcode.Error {
+	for begin := time.Now(); ; {
+		err := join()
+		if err == nil || !err.Code.Retriable() {
+			return err
 		}
 		pause := failoverRetry
 		if time.Since(begin) >= quiet {
 			pause = joinRetry
-			s.Report(err)
+			report(err)
 		}
 		select {
 		case <-time.After(pause):
-		case <-s.core.Done():
-			return
-		case <-s.conn.stop:
-			return
+		case <-ended:
+			return nil
+		case <-c.stop:
+			return nil
 		}
 	}
 }
@@ -225,7 +235,7 @@ func (q *queueMember) Send(d *service.Delivery) service.SendResult {
 	case outbox.Queued:
 		return service.Sent
 	case outbox.QueuedLast:
-		q.detach(s.unregister)
+		s.conn.detach(s.unregister)
 		return service.SentLast
 	case outbox.Full:
 		return service.Full
@@ -235,7 +245,7 @@ func (q *queueMember) Send(d *service.Delivery) service.SendResult {
 
 // End implements service.Receiver.
 func (q *queueMember) End(reason *errcode.Error) {
-	q.detach(func() {
+	q.sub.conn.detach(func() {
 		q.sub.Refuse(reason)
 		q.sub.end()
 	})
@@ -251,13 +261,7 @@ func (q *queueMember) Moved() {
 		return
 	}
 	q.earlier.Store(q.queued)
-	q.detach(q.rejoin)
-}
-
-// detach runs f without the group's lock. The server waits for it, and not the connection, which may be ending.
-func (q *queueMember) detach(f func()) {
-	c := q.sub.conn
-	c.srv.serving.Go(func() { c.guard(f) })
+	q.sub.conn.detach(q.rejoin)
 }
 
 // silentMax is how long a member may take to answer a PING before it gets no more records.

@@ -164,7 +164,7 @@ func (c *conn) handle(cmd *line.Command) {
 	}
 	switch cmd.Verb {
 	case line.Join, line.Accept, line.Leave:
-		if c.relayed(cmd) {
+		if c.handleForConsumer(cmd) || c.relayed(cmd) {
 			return
 		}
 	}
@@ -209,6 +209,8 @@ func (c *conn) handle(cmd *line.Command) {
 		c.handleFetch(cmd)
 	case line.Join:
 		c.handleJoin(cmd)
+	case line.Consume:
+		c.handleConsume(cmd)
 	case line.Accept:
 		c.handleAccept(cmd)
 	case line.Leave:
@@ -219,6 +221,8 @@ func (c *conn) handle(cmd *line.Command) {
 		c.handleAbort(cmd)
 	case line.Commit:
 		c.handleCommit(cmd)
+	case line.Show:
+		c.handleShow(cmd)
 	case line.Help:
 		c.handleHelp(cmd)
 	case line.Quit:

@@ -18,7 +18,7 @@ import (
 
 // relayed passes a member's command on to the broker that runs its group. It returns false if that is this one.
 func (c *conn) relayed(cmd *line.Command) bool {
-	joins := cmd.Verb == line.Join
+	joins := cmd.Verb == line.Join || cmd.Verb == line.Consume
 	route := service.GroupRoute{Creates: joins && !c.opt.Relay, NoWait: !joins} // a membership ends in a failover
 	if len(cmd.Args) > 0 {
 		route.Group = request.GroupName(string(cmd.Args[0]), joins)
@@ -76,6 +76,7 @@ func (c *conn) Connect() []byte {
 	}
 	ask.Relay, ask.Address, ask.RelayUser = true, c.nc.RemoteAddr().String(), c.client.User()
 	ask.RelayIdentity = c.client.Identity()
+	ask.RelayTyped = c.isTyped()
 	text, _ := json.Marshal(ask) // texts and numbers: this cannot fail
 	return text
 }
@@ -89,6 +90,10 @@ func (c *conn) FlushAcks(ctx context.Context, broker int32) {
 func (c *conn) Ping(queued func(number int64)) bool {
 	if c.keepalive.kind.Load() == kindUnknown {
 		return false
+	}
+	input := c.keepalive.lastInput.Load()
+	if c.groups.inputAtPing.Swap(input) != input && c.groups.consumers.count() > 0 { // the PING waits behind their records
+		c.groups.elsewhere.Excuse()
 	}
 	c.sendPing(queued)
 	return true

@@ -115,7 +115,10 @@ func (c *conn) countStaged(s *service.Staged) *errcode.Error {
 
 // memberID returns the connection's id in a group at any broker, or "".
 func (c *conn) memberID(group string) string {
-	if m := c.groups.joined[group]; m != nil && !m.HasMoved() {
+	if k := c.groups.consumers.find([]byte(group)); k != nil {
+		return k.memberID()
+	}
+	if m := c.groups.joined[group]; m != nil && !m.HasEnded() {
 		return m.ID
 	}
 	return c.groups.elsewhere.MemberID(group)

@@ -43,14 +43,17 @@ func (c *conn) Stats() registry.ConnStats {
 	if by := c.seen.client.Load(); by != nil {
 		one.Name, one.Lang, one.ClientVersion = by.Name, by.Lang, by.Version
 	}
-	_, one.Subscriptions = c.subs.find(nil)
-	one.ListSubscriptions = c.subs.describe
+	one.Subscriptions = c.subscriptionCount()
+	one.ListSubscriptions = c.describeSubscriptions
 	return one
 }
 
-// describe lists the subscriptions for monitoring.
-func (l *subscriptions) describe() (all []registry.Subscription) {
-	for _, s := range l.list() {
+// describeSubscriptions lists the subscriptions and the consumers for monitoring.
+func (c *conn) describeSubscriptions() (all []registry.Subscription) {
+	for _, k := range c.groups.consumers.list() {
+		all = append(all, registry.Subscription{ID: k.request.Group, Subject: k.request.Patterns[0], Queue: k.request.Group})
+	}
+	for _, s := range c.subs.list() {
 		all = append(all, registry.Subscription{ID: string(s.SID), Subject: string(s.From.Topic), Queue: s.Queue})
 	}
 	return all

@@ -53,13 +53,13 @@ func (c *conn) handleSub(cmd *line.Command) {
 		c.fail(cmd, err)
 		return
 	}
-	known, count := c.subs.find(sub.SID)
+	known, _ := c.subs.find(sub.SID)
 	if known != nil && !known.out.Ended() { // as in NATS, the first one stays
 		c.ok()
 		return
 	}
-	if limit := c.srv.tuned.Load().Subscriptions; limit > 0 && count >= limit {
-		c.refuseSub(cmd, limit)
+	if err := c.checkSubscriptionCount(); err != nil {
+		c.refuseSub(cmd, err)
 		return
 	}
 	if err := c.subscribe(sub); err != nil {
@@ -67,13 +67,27 @@ func (c *conn) handleSub(cmd *line.Command) {
 	}
 }
 
-func (c *conn) refuseSub(cmd *line.Command, limit int) {
+// subscriptionCount returns the number of the connection's subscriptions. A CONSUME counts as one.
+func (c *conn) subscriptionCount() int {
+	_, count := c.subs.find(nil)
+	return count + c.groups.consumers.count()
+}
+
+// checkSubscriptionCount refuses a further subscription at limits.subscriptions.
+func (c *conn) checkSubscriptionCount() *errcode.Error {
+	limit := c.srv.tuned.Load().Subscriptions
+	if limit <= 0 || c.subscriptionCount() < limit {
+		return nil
+	}
+	return errcode.New(errcode.LimitExceeded, fmt.Sprintf("the connection has %d subscriptions", limit), "end one with UNSUB, or raise limits.subscriptions")
+}
+
+func (c *conn) refuseSub(cmd *line.Command, err *errcode.Error) {
 	if c.opt.Library {
 		c.box.Answer(func(dst []byte) []byte { return line.AppendNATSErr(dst, natslib.MaxSubscriptions) })
 		return
 	}
-	c.fail(cmd, errcode.New(errcode.LimitExceeded, fmt.Sprintf("the connection has %d subscriptions", limit),
-		"end one with UNSUB, or raise limits.subscriptions"))
+	c.fail(cmd, err)
 }
 
 func (c *conn) newSubscription(cmd *line.Command) (_ *subscription, err *errcode.Error) {
@@ -169,6 +183,9 @@ func (c *conn) handleUnsub(cmd *line.Command) {
 	if err == nil && r.Seen != nil && sub != nil && sub.queue != nil {
 		err = sub.queue.stop(r.Seen)
 	}
+	if err == nil && sub == nil && c.groups.consumers.find(r.SID) != nil {
+		err = errcode.New(errcode.BadArgs, fmt.Sprintf("%s is a group that this connection consumes", r.SID), fmt.Sprintf("send LEAVE %s", r.SID))
+	}
 	if err != nil {
 		c.fail(cmd, err)
 		return
@@ -241,7 +258,7 @@ func (s *subscription) Revoke(e *errcode.Error) {
 		return
 	}
 	s.core.Close()
-	s.conn.srv.serving.Go(func() { s.conn.guard(s.unregister) }) // it may write to another broker
+	s.conn.detach(s.unregister) // it may write to another broker
 	s.conn.box.Send(func(dst []byte) []byte {
 		if s.f.Opt.Library {
 			return line.AppendNATSErr(dst, natslib.SubscriptionEnded(s.Text, s.Queue, e))

@@ -19,6 +19,8 @@ import (
 type transaction struct {
 	staged  *service.Staged // nil after a failure
 	failure *errcode.Error  // the first one
+
+	onCommit []func() // called if the commit may have taken effect
 }
 
 var errNoTransaction = errcode.New(errcode.TransactionState, "this connection has no open transaction", "send BEGIN first")
@@ -97,6 +99,11 @@ func (c *conn) commitTransaction(cmd *line.Command) {
 	err := t.refusal("nothing was stored, so begin again")
 	if err == nil {
 		c.awaitCoordinator(func(ctx context.Context) { first, err = t.staged.Commit(ctx, by) })
+	}
+	if err == nil || err.Code.Outcome() == errcode.Unknown {
+		for _, f := range t.onCommit {
+			f()
+		}
 	}
 	c.reply(cmd, describeCommit(first), err)
 	if err == nil {

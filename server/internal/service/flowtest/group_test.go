@@ -25,7 +25,7 @@ type member struct {
 	generation atomic.Int64 // of the newest event
 }
 
-func (m *member) Assign(_ string, generation group.Generation, positions []group.Position) {
+func (m *member) Assign(_ string, generation group.Generation, positions []group.StoredPosition) {
 	m.generation.Store(int64(generation))
 	for _, p := range positions {
 		m.events <- event{text: fmt.Sprintf("ASSIGN %s/%d@%d", p.Topic, p.ID, p.Next)}

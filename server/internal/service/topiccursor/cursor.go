@@ -39,6 +39,15 @@ type Start struct {
 	Default address.PositionKind                     // position if the address has none
 	NowMS   int64                                    // time of the request
 	Filter  func(*commitlog.Partition) cursor.Filter // selects records of a partition; nil: all
+	// Offsets replaces the address's partition and position, unless it is nil. Partitions that the topic does not have yet
+	// are added by Grow, and a read reports an offset that is out of range.
+	Offsets map[partition.ID]record.Offset
+}
+
+// omits reports whether Offsets leaves a partition out.
+func (s *Start) omits(id partition.ID) bool {
+	_, isListed := s.Offsets[id]
+	return s.Offsets != nil && !isListed
 }
 
 // offlinePartition is a partition that cannot be read. When it can be, reading starts where it would have started.
@@ -59,12 +68,18 @@ func PartitionRange(t *broker.Topic, addr *address.Address) (first, last partiti
 
 // Find resolves the start position in a topic. It returns only errors that a retry cannot cure.
 func Find(ctx context.Context, t *broker.Topic, s Start) (*Cursor, *errcode.Error) {
-	c := &Cursor{topic: t, all: s.Address.Partition == partition.None, pos: s.Address.Position, start: s, wake: make(chan struct{}, 1)}
+	c := &Cursor{
+		topic: t, all: s.Address.Partition == partition.None && s.Offsets == nil,
+		pos: s.Address.Position, start: s, wake: make(chan struct{}, 1),
+	}
 	if c.pos.Kind == address.None {
 		c.pos.Kind = s.Default
 	}
 	ctx = tier.WithSharedWait(ctx)
 	for id, last := PartitionRange(t, s.Address); id <= last; id++ {
+		if s.omits(id) {
+			continue
+		}
 		a := offlinePartition{id: id, end: -1}
 		p, err := t.Partition(id)
 		if err == nil {
@@ -92,8 +107,8 @@ func Find(ctx context.Context, t *broker.Topic, s Start) (*Cursor, *errcode.Erro
 
 // addCursor adds a cursor for a partition, at the position as it was at the time of the request.
 func (c *Cursor) addCursor(ctx context.Context, p *commitlog.Partition, a offlinePartition) *errcode.Error {
-	if a.grown {
-		c.Cursors = append(c.Cursors, c.newCursor(p, 0))
+	if a.grown || c.start.Offsets != nil {
+		c.Cursors = append(c.Cursors, c.newCursor(p, c.start.Offsets[a.id]))
 		return nil
 	}
 	end := a.end
@@ -235,6 +250,11 @@ func (c *Cursor) RetryOffline(ctx context.Context, report func(*errcode.Error)) 
 func (c *Cursor) Grow(report func(*errcode.Error)) {
 	before := c.topic.Meta.Partitions
 	c.topic = c.topic.Current()
+	for id := range c.start.Offsets {
+		if int32(id) >= before && int32(id) < c.topic.Meta.Partitions {
+			c.offline = append(c.offline, offlinePartition{id: id})
+		}
+	}
 	if !c.all {
 		return
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
 // Reply is the answer to a Call.
@@ -60,7 +61,7 @@ type ignoring struct{}
 
 func (ignoring) Record(string, []byte) {}
 
-func (ignoring) Event([]byte) {}
+func (ignoring) Event(*line.Frame, []byte) error { return nil }
 
 func (ignoring) Ping() {}
 

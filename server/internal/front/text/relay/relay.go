@@ -1,6 +1,6 @@
 // Package relay passes commands about consumer groups on to the broker that runs the groups. For that broker, a Relay
 // is a client like others: it sends the commands as the client wrote them, and the client gets the answers and records
-// unchanged.
+// unchanged. Only for CONSUME, the events go to a Member at the client's broker.
 //
 // Each client that uses groups has a Relay of its own for each coordinator partition of these. So a client that reads
 // slowly delays no other, its records wait in the log, and a change of one coordinator does not end its memberships at
@@ -32,8 +32,8 @@ import (
 type Client interface {
 	// Record gets a MSG or HMSG frame for a subscription.
 	Record(sid string, frame []byte)
-	// Event gets another frame, such as ASSIGN.
-	Event(frame []byte)
+	// Event gets another frame, such as ASSIGN, and its text. An error ends the connection.
+	Event(f *line.Frame, text []byte) error
 	// Ping is called for a PING of the other broker. Pong answers it.
 	Ping()
 	// Ended is called once, when the connection has ended.
@@ -253,10 +253,10 @@ func (r *Relay) dispatch(f *line.Frame, text []byte) error {
 		answer(text, nil)
 	case line.FrameAsyncErr:
 		if errcode.Code(f.Code) != errcode.ShuttingDown { // the client's own broker stays
-			r.client.Event(text)
+			return r.client.Event(f, text)
 		}
 	default:
-		r.client.Event(text)
+		return r.client.Event(f, text)
 	}
 	return nil
 }

@@ -46,12 +46,13 @@ type Session struct {
 	opening     iolock.Mutex // held while a connection is opened
 	subscribing iolock.Mutex // held until a subscription has its answer, so that its lines are not mixed with those of others
 
-	mu     sync.Mutex
-	relay  *Relay
-	joined map[string]string        // the client's member ids, by group
-	subs   map[string]*Subscription // by sid
-	pings  []int64                  // numbers of the PINGs to the client that stand for one of the other broker
-	over   bool
+	mu      sync.Mutex
+	relay   *Relay
+	joined  map[string]string        // the client's member ids, by group
+	members map[string]*Membership   // by group
+	subs    map[string]*Subscription // by sid
+	pings   []int64                  // numbers of the PINGs to the client that stand for one of the other broker
+	over    bool
 }
 
 var _ Client = (*Session)(nil)
@@ -80,7 +81,10 @@ func (s *Session) open(ctx context.Context, at Target) (*Relay, error) {
 		return nil, err
 	}
 	s.mu.Lock()
-	s.relay, s.joined, s.subs = r, make(map[string]string), make(map[string]*Subscription)
+	s.relay = r
+	s.joined = make(map[string]string)
+	s.members = make(map[string]*Membership)
+	s.subs = make(map[string]*Subscription)
 	over = s.over
 	s.mu.Unlock()
 	if over {
@@ -99,7 +103,7 @@ func (s *Session) Do(ctx context.Context, at Target, cmd *line.Command) (isRefus
 	}
 	var refused atomic.Bool // the answer may come after the wait has ended
 	var answered sync.Once
-	fault := s.ask(r, commandText(cmd), func(frame []byte) {
+	fault := s.ask(r, CommandText(cmd), func(frame []byte) {
 		refused.Store(frame[0] == '-')
 		if len(cmd.Args) > 0 && frame[0] == '+' {
 			s.note(cmd.Verb, string(cmd.Args[0]), frame)
@@ -307,11 +311,6 @@ func (s *Session) Record(sid string, frame []byte) {
 	}
 }
 
-// Event implements Client.
-func (s *Session) Event(frame []byte) {
-	s.Box.Send(func(dst []byte) []byte { return append(dst, frame...) })
-}
-
 // Ping implements Client. The client answers when it has received everything before the PING.
 func (s *Session) Ping() {
 	asked := s.Owner.Ping(func(number int64) {
@@ -348,11 +347,11 @@ func (s *Session) signal(text string, n int) {
 	}
 }
 
-// Ended implements Client. The client has to join again; its queue subscriptions do so by themselves.
+// Ended implements Client. The client has to join again; its queue subscriptions and consumers do so by themselves.
 func (s *Session) Ended(reason error) {
 	s.mu.Lock()
-	joined, subs := s.joined, s.subs
-	s.relay, s.joined, s.subs, s.pings = nil, nil, nil, nil
+	joined, members, subs := s.joined, s.members, s.subs
+	s.relay, s.joined, s.members, s.subs, s.pings = nil, nil, nil, nil, nil
 	over := s.over
 	s.mu.Unlock()
 	if over {
@@ -360,8 +359,13 @@ func (s *Session) Ended(reason error) {
 	}
 	for group := range joined {
 		e := errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is not a member any more, "+
-			"because the broker that runs the consumer groups has gone: %v", reason), "send LEAVE, then JOIN again")
+			"because the broker that runs the consumer groups has gone: %v", reason), "send JOIN again")
 		s.Box.Send(func(dst []byte) []byte { return line.AppendAsyncErr(dst, e, "JOIN "+group) })
+	}
+	for name, m := range members {
+		if m.isJoined { // otherwise Consume returns an error
+			m.member.Moved(name)
+		}
 	}
 	for _, sub := range subs {
 		if sub.joined { // otherwise Subscribe returns an error
@@ -374,19 +378,20 @@ func (s *Session) Ended(reason error) {
 // records in flight are then not suspected.
 func (s *Session) Close(byClient bool) {
 	s.mu.Lock()
-	r, subscribed := s.relay, len(s.subs) > 0
+	r, subscribed := s.relay, len(s.subs)+len(s.members) > 0
 	s.over = true
 	s.mu.Unlock()
 	if r == nil {
 		return
 	}
-	if subscribed && byClient {
+	if subscribed && byClient { // its answer follows those to the last commits
 		s.askLast(r, "SUB gone=true")
 	}
 	r.Close()
 }
 
-func commandText(cmd *line.Command) []byte {
+// CommandText returns the line of a command without a payload.
+func CommandText(cmd *line.Command) []byte {
 	text := append([]byte(cmd.Verb.String()+" "), bytes.Join(cmd.Args, []byte(" "))...)
 	return append(text, "\r\n"...)
 }
