@@ -53,6 +53,8 @@ var roles = []*role{
 	sharingPartitions("classic members", joinClassic, joinClassic),
 	sharingPartitions("consumer members", joinAsConsumer, joinAsConsumer),
 	sharingPartitions("mixed members", joinInText, joinAsConsumer),
+	sharingPartitions("CONSUME members", joinWithConsume, joinWithConsume),
+	sharingPartitions("CONSUME beside other members", joinWithConsume, joinInTextOrAsConsumer),
 	copying("exactly-once copiers"),
 	sharingRecords("unreliable workers", "none"),
 	sharingRecords("workers by key", "key"),

@@ -97,7 +97,11 @@ func (m *member) process(protocol groupProtocol, c *claim) error {
 	if m.misbehaves(1) {
 		count = 1 + m.IntN(3)
 	}
-	records, next, err := m.getFrom(c.Partition, c.next, count)
+	read := m.getFrom
+	if pushed, ok := protocol.(*consumeMember); ok {
+		read = pushed.delivered
+	}
+	records, next, err := read(c.Partition, c.next, count)
 	if err != nil || len(records) == 0 {
 		return err
 	}
