@@ -7,6 +7,7 @@ package errcode
 import (
 	"errors"
 	"strings"
+	"unicode"
 )
 
 // Code is a stable word of the line protocol, such as "BAD_ARGS".
@@ -271,7 +272,7 @@ func clean(s string) string {
 		switch {
 		case r == '\'':
 			return '’'
-		case r < ' ' || r == 0x7f || r == 0xfffd:
+		case unicode.IsControl(r) || r == unicode.ReplacementChar:
 			return '?'
 		}
 		return r
