@@ -11,7 +11,9 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
+	"unicode"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -39,6 +41,10 @@ type Command struct {
 
 // ErrPayload is wrapped by a BAD_SIZE error if a payload exceeds the limit.
 var ErrPayload = errors.New("payload is too large")
+
+// ErrTextForSize is wrapped by a BAD_SIZE error if the size fields of a PUB or HPUB contain no digit, as when a person types
+// the text of a record there. If no payload follows, the caller may continue after SkipLine.
+var ErrTextForSize = errors.New("the size has no digit")
 
 // sizeDigitsMax is NATS's bound on a size: nine digits cannot overflow.
 const sizeDigitsMax = 9
@@ -219,6 +225,7 @@ func isKafka(input []byte) bool {
 
 // Next parses the next complete command. It returns false if none is complete yet. An error is an *errcode.Error after
 // which the connection must be closed: the rest of the input cannot be parsed, and Next must not be called again.
+// ErrTextForSize is the only exception.
 func (p *Parser) Next(c *Command) (bool, error) {
 	for {
 		pending := p.buf[p.r:p.w]
@@ -255,6 +262,9 @@ func (p *Parser) Next(c *Command) (bool, error) {
 		return p.take(c, line, lf+1)
 	}
 }
+
+// SkipLine discards the line for which Next has returned ErrTextForSize.
+func (p *Parser) SkipLine() { p.consume(p.seen + 1) }
 
 func (p *Parser) consume(n int) { p.r += n; p.seen, p.need = 0, 0 }
 
@@ -326,18 +336,22 @@ func (p *Parser) takePayload(c *Command, end int) (bool, error) {
 	}
 	if len(c.Args) < sizes+row.min {
 		// A client that omits the size sends no payload, so the next line can still be parsed.
-		c.Err = badArgs(c.Verb, fmt.Sprintf("%s has %d arguments", c.Verb, len(c.Args)))
+		c.Err = errcode.New(errcode.BadArgs, fmt.Sprintf("%s has %d arguments", c.Verb, len(c.Args)), "use "+sizeHint(c.Verb))
 		p.consume(end)
 		return true, nil
 	}
 	total := parseSize(c.Args[len(c.Args)-1])
 	if total < 0 {
-		return false, badSize(fmt.Sprintf("%q is not a size", echo(c.Args[len(c.Args)-1])), sizeHint(c.Verb))
+		err := errcode.New(errcode.BadSize, fmt.Sprintf("%q is not a size", echo(c.Args[len(c.Args)-1])), sizeHint(c.Verb))
+		if (c.Verb == Pub || c.Verb == HPub) && !slices.ContainsFunc(c.Args[len(c.Args)-sizes:], hasDigit) {
+			err.Err = ErrTextForSize
+		}
+		return false, err
 	}
 	header := 0
 	if sizes == 2 {
 		if header = parseSize(c.Args[len(c.Args)-2]); header < 0 {
-			return false, badSize(fmt.Sprintf("%q is not a size", echo(c.Args[len(c.Args)-2])), row.usage)
+			return false, badSize(fmt.Sprintf("%q is not a size", echo(c.Args[len(c.Args)-2])), sizeHint(c.Verb))
 		}
 		if header > total {
 			c.Err = errcode.New(errcode.BadHeaders, fmt.Sprintf("header size %d exceeds total size %d", header, total),
@@ -459,7 +473,7 @@ func badArgs(v Verb, what string) *errcode.Error {
 func badSize(what, hint string) error { return errcode.New(errcode.BadSize, what, hint) }
 
 func sizeHint(v Verb) string {
-	if v == Pub {
+	if v == Pub || v == HPub {
 		return v.Usage() + ", or SEND <address> <text>"
 	}
 	return v.Usage()
@@ -482,6 +496,8 @@ func parseSize(b []byte) int {
 	}
 	return n
 }
+
+func hasDigit(b []byte) bool { return bytes.ContainsFunc(b, unicode.IsDigit) }
 
 func isBlank(c byte) bool { return c == ' ' || c == '\t' }
 

@@ -167,6 +167,22 @@ func parseAll(p *Parser, b []byte) error {
 	return nil
 }
 
+func TestNextMarksOnlySizesWithoutDigitsAsText(t *testing.T) {
+	for input, want := range map[string]bool{
+		"pub a hello": true, "pub a 2 more words\r": true, "hpub a two words": true,
+		"pub a 5x": false, "pub a -1": false, "pub a ٣": false, "hpub a 2 x": false, "hpub a x 2": false, "produce a/0 x": false,
+	} {
+		p := NewParser(testLimits)
+		p.Advance(copy(p.Buffer(), "\n"+input+"\nPING\n"))
+		if _, err := p.Next(new(Command)); err == nil || errors.Is(err, ErrTextForSize) != want {
+			t.Errorf("%q: %v", input, err)
+		}
+		if p.SkipLine(); string(p.Unread()) != "PING\n" {
+			t.Errorf("%q: SkipLine leaves %q", input, p.Unread())
+		}
+	}
+}
+
 func TestNearestFindsTheVerbThatWasMeant(t *testing.T) {
 	for word, want := range map[string]Verb{
 		"SUBSCRIBE": Sub, "PUBLISH": Pub, "pign": Ping, "TOPICS": Topic, "SNED": Send, "hlep": Help, "QIUT": Quit,
