@@ -57,8 +57,12 @@ func (f *Framer) AppendLive(dst []byte, head line.Head, header, payload []byte) 
 }
 
 // AppendRefusal encodes the answer to a command that was refused. Without verbose, the verbs of NATS have no answers, so
-// the error is sent as -ERR ASYNC. NATS libraries get the error texts of NATS.
+// the error is sent as -ERR ASYNC. NATS libraries get the error texts of NATS, and other clients get a suggestion after a
+// typing mistake.
 func AppendRefusal(dst []byte, o *Options, cmd *line.Command, e *errcode.Error) []byte {
+	if !o.Library {
+		e = withSuggestion(cmd, e)
+	}
 	switch cmd.Verb {
 	case line.Pub, line.HPub, line.Sub, line.Unsub, line.Connect, line.Ping, line.Pong:
 		if o.Library && !o.Relay {

@@ -19,6 +19,8 @@ const (
 // layers says for each package outside server/internal which of ours it may import. An entry stands for itself and
 // everything below it.
 var layers = map[string][]string{
+	"docs/reference":        {},
+	"protocol":              {},
 	"protocol/errcode":      {},
 	"protocol/record":       {},
 	"protocol/record/codec": {"protocol/record"},
@@ -112,6 +114,7 @@ var layers = map[string][]string{
 	"internal/config/configlist":  {},
 	"internal/admin/command": {
 		"protocol", "internal/rules/access", "internal/rules/group", "internal/admin/request", "internal/rules/switchover",
+		"internal/admin/typo", "docs/reference",
 	},
 	"internal/admin/doctor": {
 		"protocol", "internal/system/backoff", "internal/rules/group", "internal/admin/request", "internal/rules/switchover",

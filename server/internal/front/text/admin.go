@@ -53,7 +53,7 @@ func describeDeletion(d answer.DeletedUser) string {
 	return text
 }
 
-// handleHelp answers HELP and HELP <verb>.
+// handleHelp answers HELP [name].
 func (c *conn) handleHelp(cmd *line.Command) {
 	text, err := command.Help(cmd)
 	if err != nil {

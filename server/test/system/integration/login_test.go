@@ -64,7 +64,7 @@ func TestOnlyHelpAndProvidersAreAnsweredBeforeTheLogin(t *testing.T) {
 	s := startWithRoot(t)
 	wantPart(t, s.DialRaw().Read(), `"auth_required":true,"nonce":"`)
 	tooMuch := func(text string) string { return strings.Repeat(text, 2*line.TokenLineBytesMax/len(text)) }
-	inputs := []string{"FROB\n", "PUB t 1000000\n", "SEND t " + tooMuch("x"), tooMuch("\n"), tooMuch("HELP AUTH"),
+	inputs := []string{"FROB\n", "pub t hello\n", "PUB t 1000000\n", "SEND t " + tooMuch("x"), tooMuch("\n"), tooMuch("HELP AUTH"),
 		`CONNECT {"relay":true,"relay_user":"root"}` + "\n", "CONNECT {\n", "AUTH $local x\n", "AUTH root wrong\n", "AUTH root\n", "AUTH root \n"}
 	for v := line.Connect; v.String() != "?"; v++ {
 		if v != line.Help && v != line.Providers && v != line.Quit {
@@ -86,7 +86,7 @@ func TestOnlyHelpAndProvidersAreAnsweredBeforeTheLogin(t *testing.T) {
 	endsWith(t, l, "-ERR NOT_AUTHENTICATED …")
 
 	l = s.Dial()
-	scenario.RequestLines(t, l, "\nHELP QUIT", "DATA …", "QUIT", "  closes…", "  QUIT", "")
+	scenario.RequestLines(t, l, "\nHELP QUIT", "DATA …", "QUIT", "  Closes…", "")
 	scenario.RequestLines(t, l, "auth root root's hunter2", "+OK root")
 	scenario.RequestLines(t, l, "SEND t x", "+OK t/0@0 disk")
 }
