@@ -57,7 +57,8 @@ var advice = map[Code]Advice{
 		"HELP VERB shows the arguments. Names and addresses have no spaces; put text with spaces into the payload."},
 	BadSize: {"The announced payload size is not a number, exceeds limits.payload, or differs from the number of bytes before the line ending.",
 		"Count bytes, not characters, and end the payload with a line end. " +
-			"For larger records raise limits.payload. If you type commands by hand, use SEND, which needs no size."},
+			"For larger records raise limits.payload. If you type commands by hand, use SEND, which needs no size. " +
+			"A connection without CONNECT stays open if a PUB has text without digits in place of its size, and no input follows."},
 	LineTooLong: {"A control line is longer than limits.control_line (4 KiB by default).",
 		"Move long arguments into the payload. For example, put a record key into the Key header of HPUB, " +
 			"or the partitions of a FETCH into its JSON body. Or raise limits.control_line."},

@@ -22,6 +22,8 @@ type login struct {
 	session atomic.Pointer[gate.Session]  // nil: the client has not logged in
 	ended   atomic.Pointer[errcode.Error] // why the session is no longer valid, or nil
 	checked bool                          // the next command has the credentials of the login
+
+	hasSentConnect bool // the client has sent CONNECT, which may have been refused
 }
 
 // loginBytesMax limits the input before a login.

@@ -37,6 +37,8 @@ type prefetcher struct {
 	chunks chan *chunk     // chunks for the handler; closed when reading has ended
 	free   chan *chunk     // a handled chunk, for reuse
 	stop   <-chan struct{} // closed when the connection ends
+
+	hasParseError bool // reading has ended at an error of the parser; read it after chunks is closed
 }
 
 const (
@@ -57,6 +59,18 @@ const (
 // Two alternatives were rejected. If another goroutine queued the records, they would need places in the order of
 // answers before they are checked. Larger or more requests would delay those of other connections.
 func (c *conn) readAhead(cmd *line.Command) error {
+	for {
+		resumes, fatal := c.handlePrefetched(cmd)
+		if !resumes {
+			return fatal
+		}
+		c.box.SetInput(0)
+	}
+}
+
+// handlePrefetched starts a prefetcher and handles its chunks. It reports whether reading resumes, because the prefetcher
+// has stopped at a line that skipTypedPublish has then skipped.
+func (c *conn) handlePrefetched(cmd *line.Command) (resumes bool, _ error) {
 	s := &prefetcher{
 		receive: c.receive, active: &c.keepalive.active, box: c.box, literal: c.opt.Literal, limits: c.srv.opt.Limits, parser: c.parser,
 		chunks: make(chan *chunk, chunksAhead), free: make(chan *chunk, 1), stop: c.stop,
@@ -80,7 +94,7 @@ func (c *conn) readAhead(cmd *line.Command) error {
 		if fatal := c.handleAll(cmd); fatal != nil || c.quit {
 			c.halt()
 			_ = c.nc.SetReadDeadline(time.Now()) // wake the prefetcher
-			return fatal
+			return false, fatal
 		}
 		ch.parser.Rest() // release memory, because the chunk may stay idle for long
 		select {
@@ -88,7 +102,7 @@ func (c *conn) readAhead(cmd *line.Command) error {
 		default:
 		}
 	}
-	return nil
+	return s.hasParseError && c.parser.Buffered() == 0 && !isClosed(c.stop), nil
 }
 
 // run reads until the connection ends.
@@ -129,6 +143,7 @@ func (s *prefetcher) handOver() bool {
 	for {
 		ok, err := ahead.Next(&s.cmd)
 		if err != nil {
+			s.hasParseError = true
 			s.put(s.parser)
 			return false
 		}

@@ -104,6 +104,9 @@ func (c *conn) handleAll(cmd *line.Command) error {
 		}
 		for range commandsPerLook {
 			ok, err := c.parser.Next(cmd)
+			if err != nil && c.skipTypedPublish(cmd, err) {
+				ok, err = true, nil
+			}
 			if err == nil && c.isInterrupted(cmd, ok) {
 				c.box.Answer(func(dst []byte) []byte { return append(dst, telnetNoMark...) })
 				return errTelnet
@@ -185,6 +188,7 @@ func (c *conn) handle(cmd *line.Command) {
 	case line.Auth:
 		c.handleAuth(cmd)
 	case line.Connect:
+		c.login.hasSentConnect = true
 		c.aside(func() { c.handleConnect(cmd) })
 	case line.Sub:
 		c.handleSub(cmd)

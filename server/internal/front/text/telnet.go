@@ -2,6 +2,9 @@ package text
 
 import (
 	"bytes"
+	"errors"
+	"os"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -31,6 +34,33 @@ func (c *conn) isInterrupted(cmd *line.Command, parsed bool) bool {
 		return hasInterrupt(cmd.Payload)
 	}
 	return cmd.Verb == line.Unknown && hasInterrupt(cmd.Word)
+}
+
+// payloadWait is how long the server waits for a payload that must not come. An empty buffer alone proves nothing, because
+// the payload may be in a later packet or TLS record, or the last read may have filled the buffer.
+const payloadWait = 500 * time.Millisecond
+
+// skipTypedPublish reports whether the connection continues after the parser's error fatal, because a person has typed a
+// line such as "pub orders hello". It then makes cmd a refused command. Otherwise the connection must end, because input
+// may have been lost. The prefetcher stops at the same error, so no other goroutine reads.
+func (c *conn) skipTypedPublish(cmd *line.Command, fatal error) bool {
+	if !errors.Is(fatal, line.ErrTextForSize) || c.login.hasSentConnect {
+		return false
+	}
+	c.parser.SkipLine()
+	if c.parser.Buffered() > 0 {
+		return false
+	}
+	c.flush()
+	defer c.readUntil(time.Time{})
+	for range 2 { // if the process was paused, the first read can time out although input has arrived
+		c.readUntil(time.Now().Add(payloadWait / 2))
+		if n, err := c.nc.Read(make([]byte, 1)); n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+			return false
+		}
+	}
+	cmd.Err = errcode.From(fatal, errcode.BadSize)
+	return !c.down.Load() && c.login.ended.Load() == nil && !isClosed(c.stop) // these end the wait early
 }
 
 func hasInterrupt(text []byte) bool {
