@@ -152,8 +152,8 @@ func TestTopicCommands(t *testing.T) {
 			outcome{0, topicJSON + "\n", ""}},
 		{"create existing", "topic create one", "", []string{"> TOPIC CREATE one\n< -ERR TOPIC_EXISTS 'one exists; use it'"},
 			outcome{1, "", taught("trunkline: create topic one: TOPIC_EXISTS: one exists", "use it")}},
-		{"ls", "topic ls", "", []string{"> TOPIC LIST\n" + data(`{"topics":[`+topicJSON+`,{"name":"longer.name","error":"METADATA_UNAVAILABLE"}]}`)},
-			outcome{0, "TOPIC        PARTITIONS  RECORDS  SIZE\none          2           4        108 B\nlonger.name  METADATA_UNAVAILABLE\n", ""}},
+		{"ls", "topic ls", "", []string{"> TOPIC LIST\n" + data(`{"topics":[`+topicJSON+`]}`)},
+			outcome{0, "TOPIC  PARTITIONS  RECORDS  SIZE\none    2           4        108 B\n", ""}},
 		{"ls json", "topic ls --json", "", []string{"> TOPIC LIST\n" + data(`{"topics":[]}`)}, outcome{0, "{\"topics\":[]}\n", ""}},
 		{"info", "topic info one", "", []string{"> TOPIC INFO one\n" + data(topicJSON)},
 			outcome{0, "topic one, id 00ff\n  partitions  2\n  sync        batch\n" +

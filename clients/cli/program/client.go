@@ -5,16 +5,14 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/admin/words"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
 // clientOrders have the value by which --sort orders, the largest first.
@@ -69,21 +67,14 @@ func (a *app) printClients(all *trunkline.Connections) error {
 	if a.shell.JSON {
 		return a.shell.PrintJSON(all)
 	}
-	size := func(n int64) string { return humanize.IBytes(uint64(n)) }
-	t := a.shell.Table()
-	hasIdentities := slices.ContainsFunc(all.Connections, func(c trunkline.Connection) bool { return c.Identity != "" })
-	row := func(identity string, cells ...string) {
-		if hasIdentities { // the last column, so that the others keep their positions
-			cells = append(cells, identity)
+	converted := make([]answer.Connection, len(all.Connections))
+	for i, c := range all.Connections {
+		converted[i] = answer.Connection{
+			Broker: c.Broker, Address: c.Address, User: c.User, Identity: c.Identity, Protocol: c.Protocol, Name: c.Name, Lang: c.Lang, Version: c.Version,
+			Start: c.Start, IdleSeconds: c.IdleSeconds, Subscriptions: c.Subscriptions, PendingBytes: int(c.PendingBytes),
+			BytesIn: c.BytesIn, BytesOut: c.BytesOut,
 		}
-		t.Row(cells...)
 	}
-	row("IDENTITY", "BROKER", "ADDRESS", "USER", "NAME", "LIBRARY", "AGE", "IDLE", "SUBS", "IN", "OUT", "PENDING")
-	for _, c := range all.Connections {
-		row(words.Name(c.Identity), strconv.Itoa(int(c.Broker)), c.Address, words.Name(c.User), words.Name(c.Name),
-			words.Name(strings.TrimSpace(c.Protocol+" "+c.Lang+" "+c.Version)),
-			words.Age(max(time.Since(c.Start).Seconds(), c.IdleSeconds)), words.Age(c.IdleSeconds),
-			strconv.Itoa(c.Subscriptions), size(c.BytesIn), size(c.BytesOut), size(c.PendingBytes))
-	}
-	return t.Flush()
+	a.shell.Printer().Clients(converted, time.Now())
+	return nil
 }

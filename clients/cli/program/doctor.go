@@ -371,11 +371,6 @@ func (d *checkup) report() error {
 		return errors.Join(end, d.shell.PrintJSON(map[string]any{"healthy": !sick, "findings": findings}))
 	}
 	colours := map[string]string{answer.FindingOK: shell.Green, answer.FindingWarn: shell.Yellow, answer.FindingFail: shell.Red}
-	for _, f := range findings {
-		fmt.Fprintf(d.shell.Out, "%s  %-11s %s\n", d.shell.Paint(d.shell.Stdout, colours[f.State], fmt.Sprintf("%-4s", f.State)), f.Check, f.What)
-		if f.Fix != "" {
-			fmt.Fprintf(d.shell.Out, "%18s%s\n", "", "→ "+f.Fix)
-		}
-	}
+	d.shell.Printer().Findings(findings, func(state, label string) string { return d.shell.Paint(d.shell.Stdout, colours[state], label) })
 	return end
 }

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/dustin/go-humanize"
 
@@ -16,6 +17,22 @@ import (
 func Name(name string) string {
 	quoted := strconv.QuoteToGraphic(cmp.Or(name, "-"))
 	return quoted[1 : len(quoted)-1]
+}
+
+// Visible returns text with the escapes of Name for everything that could control a terminal, including tabs, line ends,
+// direction marks and invalid UTF-8. Quotes and backslashes stay, so a second call changes nothing.
+func Visible(text string) string {
+	var b strings.Builder
+	for text != "" {
+		r, size := utf8.DecodeRuneInString(text)
+		if r == utf8.RuneError || !strconv.IsGraphic(r) {
+			b.WriteString(Name(text[:size]))
+		} else {
+			b.WriteString(text[:size])
+		}
+		text = text[size:]
+	}
+	return b.String()
 }
 
 // Records returns a number of records with its unit.

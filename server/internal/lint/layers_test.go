@@ -120,6 +120,7 @@ var layers = map[string][]string{
 		"protocol", "internal/system/backoff", "internal/rules/group", "internal/admin/request", "internal/rules/switchover",
 		"internal/admin/words",
 	},
+	"internal/admin/table":        {"protocol", "internal/rules/group", "internal/admin/doctor", "internal/admin/words"},
 	"internal/admin/words":        {"protocol"},
 	"internal/rules/group":        {"protocol", "internal/rules/offsetrange"},
 	"internal/rules/offsetrange":  {"protocol"},

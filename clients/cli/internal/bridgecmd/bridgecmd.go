@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/admin/doctor"
+	"github.com/trunkline-mq/trunkline/internal/admin/table"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
@@ -51,25 +52,8 @@ func (s *commands) list(ctx context.Context, c *trunkline.Client, _ []string) er
 	if s.JSON {
 		return s.PrintJSON(map[string][]trunkline.Bridge{"bridges": bridges})
 	}
-	t := s.Table()
-	t.Row("BRIDGE", "DIRECTION", "FROM", "TO", "STATE", "MESSAGES", "PER SECOND", "LAG")
-	for _, b := range bridges {
-		if len(b.Flows) == 0 { // its process does not run
-			t.Row(b.Name, "", "", "", b.State, "", "", "")
-		}
-		for _, f := range b.Flows {
-			t.Row(b.Name, f.Direction, f.From, f.To, f.State, humanize.Comma(f.Messages), humanize.Comma(int64(f.Rate)), lag(f.Lag))
-		}
-	}
-	return t.Flush()
-}
-
-// lag returns "" for an unknown lag.
-func lag(n int64) string {
-	if n < 0 {
-		return ""
-	}
-	return humanize.Comma(n)
+	s.Printer().Bridges(bridges)
+	return nil
 }
 
 func (s *commands) describe(ctx context.Context, c *trunkline.Client, args []string) error {
@@ -94,7 +78,7 @@ func (s *commands) describe(ctx context.Context, c *trunkline.Client, args []str
 		t.Row(f.Direction + " " + f.From + " → " + f.To)
 		for _, row := range [][2]string{
 			{"state", f.State}, {"since", f.Since}, {"messages", humanize.Comma(f.Messages)}, {"payload", address.FormatBytes(f.Bytes >> 10 << 10)},
-			{"per second", humanize.Comma(int64(f.Rate))}, {"lag", lag(f.Lag)}, {"looped", notZero(f.Looped)}, {"dropped", notZero(f.Dropped)},
+			{"per second", humanize.Comma(int64(f.Rate))}, {"lag", table.FlowLag(f.Lag)}, {"looped", notZero(f.Looped)}, {"dropped", notZero(f.Dropped)},
 			{"given up", notZero(f.GivenUp)}, {"restarts", notZero(f.Restarts)}, {"last error", f.LastError}, {"last error at", f.LastErrorAt},
 		} {
 			if row[1] != "" {

@@ -11,8 +11,8 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/admin/table"
 	"github.com/trunkline-mq/trunkline/internal/admin/words"
 	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 )
@@ -65,17 +65,17 @@ func (s *commands) printMoves(all *trunkline.Moves, dryRun bool) error {
 
 func describeMoves(all *trunkline.Moves, dryRun bool) string {
 	var b strings.Builder
-	t := shell.NewTable(&b)
+	t := table.New(&b)
 	if all.Count == 0 {
 		b.WriteString("no replicas need to move\n")
 	} else {
 		t.Row("PARTITION", "FROM", "TO", "TO COPY", "STATE")
-		for _, m := range all.Moves[:min(len(all.Moves), partitionsShown)] {
+		for _, m := range all.Moves[:min(len(all.Moves), table.PartitionsShown)] {
 			t.Row(fmt.Sprintf("%s/%d", m.Topic, m.Partition), words.Brokers(m.From), words.Brokers(m.To), sizeOf(m.Bytes-m.Copied),
 				strings.TrimSuffix(m.State+": "+m.Reason, ": "))
 		}
 		_ = t.Flush() // a strings.Builder accepts everything
-		noteHidden(&b, all.Count)
+		table.Printer{Out: &b}.NoteHidden(all.Count, jsonFlag)
 		limit := "without a limit"
 		if all.Rate > 0 {
 			limit = fmt.Sprintf("at %s/s", sizeOf(all.Rate))
@@ -96,13 +96,13 @@ func describeObstacles(b *strings.Builder, head string, all []trunkline.Obstacle
 	if len(all) == 0 {
 		return
 	}
-	t := shell.NewTable(b)
+	t := table.New(b)
 	t.Row(head, "REASON")
-	for _, o := range all[:min(len(all), partitionsShown)] {
+	for _, o := range all[:min(len(all), table.PartitionsShown)] {
 		t.Row(nameOfObstacle(o), o.Reason)
 	}
 	_ = t.Flush() // a strings.Builder accepts everything
-	noteHidden(b, count)
+	table.Printer{Out: b}.NoteHidden(count, jsonFlag)
 }
 
 // watch calls look until it returns true. After an error that may pass, as when the broker ends, it connects again.

@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/bridgecmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/admin/table"
 	"github.com/trunkline-mq/trunkline/internal/admin/words"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -136,7 +137,7 @@ func (cs *commands) dryDeleteGroup(ctx context.Context, c *trunkline.Client, nam
 		err = cs.shell.PrintJSON(groupLossJSON{true, g.Name, g.Members, g.Partitions, g.Lag, g.Held})
 	} else {
 		_, err = fmt.Fprintf(cs.shell.Out, "%s would be deleted; members: %d, committed offsets that would be lost: %d, lag: %s\n",
-			name, g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions, g.IsEstimate))
+			name, g.Members, g.Partitions, table.PartialLag(words.Records, g.Lag, g.UnknownPartitions, g.IsEstimate))
 	}
 	if g.HoldsRecords() {
 		cs.shell.Note("trunkline: an interest stream would also delete the unfinished messages that only this group needs; that needs --force")

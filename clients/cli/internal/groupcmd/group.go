@@ -2,15 +2,10 @@
 package groupcmd
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strconv"
-	"strings"
-	"time"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
@@ -155,12 +150,8 @@ func (cs *commands) listGroups(ctx context.Context, c *trunkline.Client, _ []str
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(map[string][]trunkline.Group{"groups": append([]trunkline.Group{}, groups...)})
 	}
-	w := cs.shell.Table()
-	w.Row("GROUP", "MEMBERS", "PARTITIONS", "LAG")
-	for _, g := range groups {
-		w.Row(group.Display(g.Name), strconv.Itoa(g.Members), strconv.Itoa(g.Partitions), partialLag(humanize.Comma, g.Lag, g.UnknownPartitions, g.IsEstimate))
-	}
-	return w.Flush()
+	cs.shell.Printer().Groups(groups)
+	return nil
 }
 
 func (cs *commands) describeGroup(ctx context.Context, c *trunkline.Client, args []string) error {
@@ -171,63 +162,9 @@ func (cs *commands) describeGroup(ctx context.Context, c *trunkline.Client, args
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(g)
 	}
-	at := ""
-	if g.Broker != nil {
-		at = fmt.Sprintf(", run by broker %d, the leader of %s", *g.Broker, g.Home)
-	}
-	fmt.Fprintf(cs.shell.Out, "group %s, id %s%s\n", group.Display(g.Name), g.ID, at)
-	settings := cs.shell.Table()
-	for _, key := range slices.Sorted(maps.Keys(g.Settings)) {
-		settings.Row("  "+key, shell.ShowSetting(key, g.Settings[key]))
-	}
-	if err := settings.Flush(); err != nil {
-		return err
-	}
-	state := ""
-	if g.Members > 0 && !g.Settled {
-		state = "; partitions are moving to other members"
-	}
-	oldest := ""
-	if lag, err := c.GroupLag(ctx, g.Name); err == nil { // the rest is useful without it
-		oldest = oldestOf(lag) + delayedOf(lag)
-	}
-	fmt.Fprintf(cs.shell.Out, "members: %d, partitions: %d, lag: %s%s%s\n",
-		g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions, g.IsEstimate), oldest, state)
-	if r := g.Records; r != nil {
-		fmt.Fprintf(cs.shell.Out, "records: %d in flight, %d delayed, %d given up, at most %d lost\n", r.InFlight, r.Delayed, r.GivenUp, r.Lost)
-		if r.DeadLetterError != "" {
-			fmt.Fprintf(cs.shell.Out, "dead letters cannot be stored: %s\n", r.DeadLetterError)
-		}
-		if !r.PausedUntil.IsZero() {
-			fmt.Fprintf(cs.shell.Out, "paused until %s\n", r.PausedUntil.Format(time.RFC3339))
-		}
-	}
-	if k := g.Kafka; k != nil {
-		fmt.Fprintf(cs.shell.Out, "Kafka protocol: %s, type %s, assignor %s\n", k.State, words.Name(k.ProtocolType), words.Name(k.Protocol))
-	}
-	return cs.printMembers(g.MemberList)
-}
-
-func (cs *commands) printMembers(all []trunkline.GroupMember) error {
-	if len(all) == 0 {
-		return nil
-	}
-	w := cs.shell.Table()
-	w.Row("  MEMBER", "STATE", "PARTITIONS", "TOPICS", "ADDRESS", "CLIENT", "LAST COMMIT")
-	for _, m := range all {
-		state := "connected"
-		commit := "none"
-		if !m.Connected {
-			state = "away" // it may return within its session
-		}
-		if !m.LastCommit.IsZero() {
-			commit = words.Age(m.IdleSeconds) + " ago"
-		} else if m.IdleSeconds == 0 && m.Address != "" { // it has joined an earlier coordinator
-			commit = "unknown"
-		}
-		w.Row("  "+m.ID, state, strconv.Itoa(m.Partitions), strings.Join(m.Topics, " "), cmp.Or(m.Address, "-"), words.Name(m.ClientName), commit)
-	}
-	return w.Flush()
+	lag, _ := c.GroupLag(ctx, g.Name) // the rest is useful without it
+	cs.shell.Printer().Group(g, lag)
+	return nil
 }
 
 func (cs *commands) redriveCommand() *cobra.Command {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -13,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/platform"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/admin/table"
 	"github.com/trunkline-mq/trunkline/internal/admin/words"
 	"github.com/trunkline-mq/trunkline/internal/rules/group"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -75,7 +75,8 @@ func (cs *commands) showLag(ctx context.Context, c *trunkline.Client, args []str
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(lag)
 	}
-	return cs.printLag(lag)
+	cs.shell.Printer().Lag(lag)
+	return nil
 }
 
 // watchLag shows the lag of a group until ctx ends. While the server does not answer, it prints errors.
@@ -112,83 +113,9 @@ func (cs *commands) refreshLag(lag *trunkline.GroupLag, redraw bool) error {
 		err = cs.shell.PrintJSON(lag)
 	case redraw:
 		cs.shell.Out.WriteString("\x1b[H\x1b[J") // the upper left corner, and clear from there
-		err = cs.printLag(lag)
+		cs.shell.Printer().Lag(lag)
 	default:
-		_, err = fmt.Fprintf(cs.shell.Out, "%s  %s\n", timestamp.Milli(time.Now().UnixMilli()), summary(lag))
+		_, err = fmt.Fprintf(cs.shell.Out, "%s  %s\n", timestamp.Milli(time.Now().UnixMilli()), table.LagSummary(lag))
 	}
 	return cmp.Or(cs.shell.Out.Flush(), err)
-}
-
-// summary describes the lag of a group in one line.
-func summary(lag *trunkline.GroupLag) string {
-	return group.Display(lag.Name) + ": lag " + partialLag(words.Records, lag.Lag, lag.UnknownPartitions, lag.IsEstimate) + oldestOf(lag) + delayedOf(lag)
-}
-
-// delayedOf returns a clause with the records that wait for an open transaction, if there are any.
-func delayedOf(lag *trunkline.GroupLag) string {
-	_, offsets := words.GroupDelays(lag.Partitions)
-	if offsets == 0 {
-		return ""
-	}
-	return "; an open transaction delays up to " + words.Records(offsets)
-}
-
-// partialLag formats a lag that may lack some partitions, or include records that compaction has removed.
-func partialLag(format func(int64) string, lag int64, unknownPartitions int, isEstimate bool) string {
-	switch {
-	case isEstimate:
-		return words.Estimate(format(lag), true)
-	case unknownPartitions == 0:
-		return format(lag)
-	case lag == 0:
-		return "unknown"
-	}
-	return "at least " + format(lag)
-}
-
-// oldestOf returns a clause with the age of the oldest waiting record, if that is known.
-func oldestOf(lag *trunkline.GroupLag) string {
-	if lag.Lag == 0 || lag.LagSeconds < 0 {
-		return ""
-	}
-	return ", the oldest is " + words.Age(lag.LagSeconds) + " old"
-}
-
-func (cs *commands) printLag(lag *trunkline.GroupLag) error {
-	fmt.Fprintln(cs.shell.Out, summary(lag))
-	if len(lag.Partitions) == 0 {
-		return nil
-	}
-	w := cs.shell.Table()
-	w.Row("PARTITION", "MEMBER", "COMMITTED", "END", "LAG", "OLDEST", "SKIPPED")
-	for _, p := range lag.Partitions {
-		at := fmt.Sprintf("%s/%d", p.Topic, p.Partition)
-		member := p.Member
-		oldest := ""
-		switch n := len(lag.MemberList); {
-		case n == 1:
-			member = lag.MemberList[0].ID
-		case n > 1:
-			member = "any of " + strconv.Itoa(n)
-		case member == "":
-			member = "none"
-		}
-		position := "no commit yet"
-		if p.Offset >= 0 {
-			position = strconv.FormatInt(int64(p.Offset), 10)
-		}
-		records := "unknown"
-		if p.Lag >= 0 {
-			records = words.Estimate(strconv.FormatInt(p.Lag, 10), p.IsEstimate)
-		}
-		if p.Error != "" {
-			w.Row(at, member, position, string(p.Error))
-			continue
-		}
-		if p.Lag > 0 && p.LagSeconds >= 0 {
-			oldest = words.Age(p.LagSeconds)
-		}
-		w.Row(at, member, position, strconv.FormatInt(int64(p.HighWatermark), 10), records, oldest, strconv.FormatInt(p.Skipped, 10))
-	}
-	return cmp.Or(w.Flush(), cs.printMembers(lag.MemberList))
 }

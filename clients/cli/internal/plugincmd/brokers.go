@@ -93,11 +93,11 @@ func (s *commands) printComparison(found comparison) {
 		fmt.Fprintf(s.Out, "all %d brokers use the same files and configurations\n", len(found.brokers))
 	}
 	for _, d := range found.Differences {
-		fmt.Fprintln(s.Out, d)
+		s.Printer().Linef("%s", d)
 	}
 	for _, b := range found.brokers {
 		if b.Err != nil {
-			fmt.Fprintf(s.Out, "the plugins of broker %d are not known: %v\n", b.ID, b.Err)
+			s.Printer().Linef("the plugins of broker %d are not known: %v", b.ID, b.Err)
 		}
 	}
 }

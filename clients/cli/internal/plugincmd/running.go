@@ -12,8 +12,8 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/admin/doctor"
+	"github.com/trunkline-mq/trunkline/internal/admin/table"
 	"github.com/trunkline-mq/trunkline/internal/admin/words"
-	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
 // runningCommands returns the commands that ask a server about its plugins.
@@ -77,26 +77,9 @@ func (s *commands) list(ctx context.Context, c *trunkline.Client, _ []string) er
 			comparison
 		}{plugins, found})
 	}
-	defer s.printComparison(found)
-	t := shell.NewTable(s.Out)
-	t.Row("PLUGIN", "VERSION", "STATE", "PID", "RESTARTS", "MEMORY", "")
-	for _, p := range plugins {
-		origin := ""
-		if !p.Shipped {
-			origin = "third party"
-		}
-		t.Row(p.Kind+"/"+p.Name, p.Version, p.State, orNothing(int64(p.PID), strconv.Itoa(p.PID)), strconv.Itoa(p.Restarts),
-			orNothing(p.RSS, address.FormatBytes(p.RSS>>10<<10)), origin)
-	}
-	return t.Flush()
-}
-
-// orNothing returns "" if n is 0.
-func orNothing(n int64, text string) string {
-	if n == 0 {
-		return ""
-	}
-	return text
+	s.Printer().Plugins(plugins)
+	s.printComparison(found)
+	return nil
 }
 
 // onBroker is a plugin of one broker.
@@ -133,7 +116,7 @@ func (s *commands) info(ctx context.Context, c *trunkline.Client, args []string)
 		return err
 	}
 	defer s.printComparison(found)
-	t := shell.NewTable(s.Out)
+	t := s.Table()
 	t.Row("BROKER", "STATE", "VERSION", "RESTARTS", "FILE", "CONFIGURATION", "LAST ERROR")
 	for _, p := range all {
 		t.Row(strconv.Itoa(int(p.Broker)), p.State, p.Version, strconv.Itoa(p.Restarts),
@@ -144,11 +127,11 @@ func (s *commands) info(ctx context.Context, c *trunkline.Client, args []string)
 
 func (s *commands) describe(p *trunkline.Plugin) error {
 	fmt.Fprintf(s.Out, "plugin %s/%s\n", p.Kind, p.Name)
-	t := shell.NewTable(s.Out)
+	t := s.Table()
 	for _, row := range [][2]string{
-		{"version", p.Version}, {"protocol", orNothing(int64(p.Protocol), strconv.Itoa(p.Protocol))}, {"state", p.State}, {"since", p.Since},
-		{"pid", orNothing(int64(p.PID), strconv.Itoa(p.PID))}, {"restarts", strconv.Itoa(p.Restarts)},
-		{"memory", orNothing(p.RSS, address.FormatBytes(p.RSS>>10<<10))},
+		{"version", p.Version}, {"protocol", table.UnlessZero(int64(p.Protocol), strconv.Itoa(p.Protocol))}, {"state", p.State}, {"since", p.Since},
+		{"pid", table.UnlessZero(int64(p.PID), strconv.Itoa(p.PID))}, {"restarts", strconv.Itoa(p.Restarts)},
+		{"memory", table.Memory(p.RSS)},
 		{"last error", p.LastError}, {"last error at", p.LastErrorAt}, {"file", p.Path}, {"sha256", p.SHA256}, {"interpreter, not verified", p.Interpreter},
 	} {
 		if row[1] != "" {

@@ -11,10 +11,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"text/tabwriter"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/platform"
-	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/internal/admin/table"
 )
 
 // output marks errors of standard output, because a socket can return the same ones.
@@ -65,20 +64,11 @@ func (sh *Shell) Warn(err error) {
 	sh.Complain(err, 0)
 }
 
-// Table prints columns for people.
-type Table struct{ w *tabwriter.Writer }
+// Printer returns a printer for standard output. A write error stays in Out, and is reported when the command ends.
+func (sh *Shell) Printer() table.Printer { return table.Printer{Out: sh.Out} }
 
 // Table begins a table on standard output.
-func (sh *Shell) Table() Table { return NewTable(sh.Out) }
-
-// NewTable begins a table on w.
-func NewTable(w io.Writer) Table { return Table{tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)} }
-
-// Row adds a row.
-func (t Table) Row(cells ...string) { fmt.Fprintln(t.w, strings.Join(cells, "\t")) }
-
-// Flush prints the rows.
-func (t Table) Flush() error { return t.w.Flush() }
+func (sh *Shell) Table() *table.Table { return table.New(sh.Out) }
 
 // IsTerminal reports whether a stream is one.
 func (sh *Shell) IsTerminal(stream any) bool {
@@ -110,18 +100,6 @@ func (sh *Shell) Paint(stream any, colour, text string) string {
 		return text
 	}
 	return colour + text + plain
-}
-
-// ShowSetting writes a setting as people read it, and as --set takes it.
-func ShowSetting(key string, value any) string {
-	n, ok := value.(json.Number)
-	if size, err := n.Int64(); ok && err == nil && size >= 0 && strings.HasSuffix(key, ".bytes") {
-		return address.FormatBytes(size)
-	}
-	if text := fmt.Sprint(value); text != "-1" {
-		return text
-	}
-	return "-1 (no limit)"
 }
 
 // DurabilityClause lists the durabilities of acknowledged records as " (disk)", or returns "".

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/admin/table"
 	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 )
 
@@ -49,7 +50,7 @@ func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name 
 	r := compactedJSON{Topic: name}
 	before := t
 	unanswered := 0
-	_, r.BytesBefore = held(t)
+	_, r.BytesBefore = table.Held(asAnswer(t))
 	pauses := backoff.Backoff{Min: 10 * time.Millisecond, Max: time.Second}
 	for try := 1; wait && !r.Done; try++ {
 		if err := pauses.Wait(ctx, try); err != nil {
@@ -67,7 +68,7 @@ func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name 
 	if err := cleaningFailure(t); wait && err != nil {
 		return err
 	}
-	if n := countOffline(t); wait && n > 0 {
+	if n := table.CountOffline(asAnswer(t)); wait && n > 0 {
 		return fmt.Errorf("%d partitions of %s are offline, and were not cleaned: %w", n, name, trunkline.ErrUnavailable)
 	}
 	if unanswered > 0 {
@@ -77,7 +78,7 @@ func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name 
 	if err := heldBack(before, t); wait && err != nil {
 		return err
 	}
-	_, r.Bytes = held(t)
+	_, r.Bytes = table.Held(asAnswer(t))
 	switch {
 	case cs.shell.JSON:
 		return cs.shell.PrintJSON(r)

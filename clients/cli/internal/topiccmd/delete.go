@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/admin/table"
 	"github.com/trunkline-mq/trunkline/internal/admin/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -193,7 +194,7 @@ func (cs *commands) dryDelete(ctx context.Context, c *trunkline.Client, name str
 	if slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool { return p.Tier != nil && p.Tier.Attached }) {
 		return cs.dryDetach(t)
 	}
-	records, bytes := held(t)
+	records, bytes := table.Held(asAnswer(t))
 	unknown := 0
 	for _, p := range t.Partitions {
 		if p.Log != nil {

@@ -4,13 +4,9 @@ package topiccmd
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"strconv"
 	"strings"
-	"text/tabwriter"
 
-	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/clustercmd"
@@ -18,7 +14,9 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/admin/doctor"
+	"github.com/trunkline-mq/trunkline/internal/admin/table"
 	"github.com/trunkline-mq/trunkline/internal/admin/words"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/topicsetting"
 )
 
@@ -168,54 +166,24 @@ func (cs *commands) listTopics(ctx context.Context, c *trunkline.Client, _ []str
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(map[string][]trunkline.Topic{"topics": append([]trunkline.Topic{}, topics...)})
 	}
-	w := cs.shell.Table()
-	head := []string{"TOPIC", "PARTITIONS", "RECORDS", "SIZE"}
-	replicated := slices.ContainsFunc(topics, func(t trunkline.Topic) bool { return lookup.CountReplicas(&t) > 1 })
-	if replicated {
-		head = append(head, "REPLICAS")
+	all := make([]answer.Topic, len(topics))
+	for i := range topics {
+		all[i] = *asAnswer(&topics[i])
 	}
-	offline := slices.ContainsFunc(topics, func(t trunkline.Topic) bool { return countOffline(&t) > 0 })
-	if offline {
-		head = append(head, "OFFLINE PARTITIONS")
-	}
-	w.Row(head...)
-	for _, t := range topics {
-		if t.Error != "" {
-			w.Row(t.Name, string(t.Error))
-			continue
-		}
-		records, size := held(&t)
-		count := words.Estimate(humanize.Comma(records), t.HasGaps && records > 0)
-		row := []string{t.Name, strconv.Itoa(len(t.Partitions)), count, humanize.IBytes(uint64(size))}
-		if replicated {
-			row = append(row, strconv.Itoa(lookup.CountReplicas(&t)))
-		}
-		if offline { // the numbers of records and bytes in them can be old
-			row = append(row, strconv.Itoa(countOffline(&t)))
-		}
-		w.Row(row...)
-	}
-	return w.Flush()
+	cs.shell.Printer().Topics(all)
+	return nil
 }
 
-func countOffline(t *trunkline.Topic) (n int) {
-	for i := range t.Partitions {
-		if lookup.IsOffline(&t.Partitions[i]) {
-			n++
-		}
-	}
-	return n
-}
-
-// held is how many records a topic holds, and how many bytes, as far as its partitions say so.
-func held(t *trunkline.Topic) (records, size int64) {
+// asAnswer converts a topic of the Go client for package table, which does not need its plan.
+func asAnswer(t *trunkline.Topic) *answer.Topic {
+	converted := &answer.Topic{Name: t.Name, ID: t.ID, Settings: t.Settings, Ignored: t.Ignored, Mirror: t.Mirror, HasGaps: t.HasGaps, Flows: t.Flows}
 	for _, p := range t.Partitions {
-		if p.Log != nil {
-			records += int64(p.HighWatermark-p.Start) - p.Hidden
-			size += p.Bytes
-		}
+		converted.Partitions = append(converted.Partitions, answer.Partition{
+			Partition: int32(p.Partition), Leader: p.Leader, Epoch: p.Epoch, Replicas: p.Replicas, ISR: p.ISR,
+			Error: string(p.Error), Extent: p.Log, Cleaning: p.Cleaning, Tier: p.Tier,
+		})
 	}
-	return records, size
+	return converted
 }
 
 func (cs *commands) describeTopic(ctx context.Context, c *trunkline.Client, args []string) error {
@@ -227,61 +195,19 @@ func (cs *commands) describeTopic(ctx context.Context, c *trunkline.Client, args
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(t)
 	}
-	fmt.Fprintf(cs.shell.Out, "topic %s, id %s\n", t.Name, t.ID)
-	settings := cs.shell.Table()
-	for _, key := range slices.Sorted(maps.Keys(t.Settings)) {
-		settings.Row("  "+key, shell.ShowSetting(key, t.Settings[key]))
+	described := asAnswer(t)
+	cs.shell.Printer().Topic(described)
+	for _, note := range table.TierNotes(described) {
+		cs.shell.Note("%s", words.Visible(note))
 	}
-	if t.Mirror != "" {
-		settings.Row("  read-only", "copy of mirror "+t.Mirror)
-	}
-	for _, key := range slices.Sorted(maps.Keys(t.Flows)) {
-		settings.Row("  "+key, t.Flows[key])
-	}
-	if len(t.Ignored) > 0 {
-		settings.Row("  ignored", strings.Join(t.Ignored, ", "))
-	}
-	if err := settings.Flush(); err != nil {
-		return err
-	}
-	w := tabwriter.NewWriter(cs.shell.Out, 0, 0, 2, ' ', tabwriter.AlignRight)
-	head := "LEADER"
-	replicated := lookup.CountReplicas(t) > 1
-	if replicated {
-		head += "\tEPOCH\tREPLICAS\tIN SYNC"
-	}
-	tail := ""
-	if slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool { return p.Cleaning != nil }) {
-		tail = "DIRTY BYTES\tCLEANER\t"
-	}
-	fmt.Fprintln(w, "PARTITION\t"+head+"\tLOG START\tHIGH WATERMARK\tLOG END\tBYTES\tSEGMENTS\t"+tail)
-	for _, p := range t.Partitions {
-		brokers := words.Brokers([]int32{p.Leader})
-		if replicated {
-			brokers += fmt.Sprintf("\t%d\t%s\t%s", p.Epoch, words.Brokers(p.Replicas), words.Brokers(p.ISR))
-		}
-		if p.Log == nil || p.Error != "" { // the extent of a partition that is offline can be old
-			fmt.Fprintf(w, "%d\t%s\t%s\t\t\t\t\t\n", p.Partition, brokers, p.Error)
-			continue
-		}
-		fmt.Fprintf(w, "%d\t%s\t%d\t%d\t%d\t%d\t%d\t", p.Partition, brokers, p.Start, p.HighWatermark, p.End, p.Bytes, p.Segments)
-		if p.Cleaning != nil {
-			fmt.Fprintf(w, "%d\t%s\t", p.Cleaning.DirtyBytes, p.Cleaning.State)
-		}
-		fmt.Fprintln(w)
-	}
-	if err := w.Flush(); err != nil {
-		return err
-	}
-	err = cs.describeTiers(t)
 	cs.shell.NoteDelays(ctx, c, lookup.Delays(t))
 	if failure := cleaningFailure(t); failure != nil {
-		cs.shell.Note("%v", failure)
+		cs.shell.Note("%s", words.Visible(failure.Error()))
 	}
 	for _, note := range clustercmd.ReplicaNotes(ctx, c, t) {
 		cs.shell.Note("%s", note)
 	}
-	return err
+	return nil
 }
 
 func (cs *commands) noteLocalRetention(t *trunkline.Topic) {
