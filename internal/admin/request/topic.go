@@ -16,9 +16,10 @@ import (
 
 // Requests that show or change topics.
 type (
-	// ListTopics asks for all topics.
+	// ListTopics asks for all topics, or for those of Names that exist.
 	ListTopics struct {
 		Returns[answer.Topics]
+		Names []string
 	}
 	// TopicInfo asks for one topic.
 	TopicInfo struct {

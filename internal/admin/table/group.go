@@ -77,7 +77,7 @@ func (p Printer) members(all []answer.MemberInfo) {
 		}
 		w.Row("  "+m.ID, state, decimal(m.Partitions), strings.Join(m.Topics, " "), cmp.Or(m.Address, "-"), words.Name(m.ClientName), commit)
 	}
-	p.flush(w)
+	p.flush(w, "ADDRESS", "LAST COMMIT")
 }
 
 // LagSummary describes the lag of a group in one line.

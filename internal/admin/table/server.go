@@ -50,7 +50,7 @@ func (p Printer) Bridges(bridges []answer.Bridge) {
 			t.Row(b.Name, f.Direction, f.From, f.To, f.State, humanize.Comma(f.Messages), humanize.Comma(int64(f.Rate)), FlowLag(f.Lag))
 		}
 	}
-	p.flush(t)
+	p.flush(t, "PER SECOND")
 }
 
 // FlowLag formats the lag of a bridge's flow. It returns "" for an unknown lag.
@@ -79,7 +79,7 @@ func (p Printer) Clients(all []answer.Connection, now time.Time) {
 			words.Age(max(now.Sub(c.Start).Seconds(), c.IdleSeconds)), words.Age(c.IdleSeconds),
 			decimal(c.Subscriptions), size(c.BytesIn), size(c.BytesOut), size(int64(c.PendingBytes)))
 	}
-	p.flush(t)
+	p.flush(t, "AGE", "OUT", "IN", "LIBRARY", "PENDING")
 }
 
 // Findings prints the results of doctor's checks, each with its fix. paint may add colour to the label of a state.

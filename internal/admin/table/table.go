@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"text/tabwriter"
+	"unicode/utf8"
 
 	"github.com/trunkline-mq/trunkline/internal/admin/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -58,6 +59,8 @@ func (t *Table) Flush() error {
 // Printer prints responses. It ignores write errors, so Out must be a buffer, or keep its error as a bufio.Writer does.
 type Printer struct {
 	Out io.Writer
+	// Width is the number of characters in a line, to which tables are narrowed as far as possible. 0: no limit.
+	Width int
 }
 
 // Linef prints one line.
@@ -65,9 +68,56 @@ func (p Printer) Linef(format string, args ...any) {
 	fmt.Fprintln(p.Out, words.Visible(fmt.Sprintf(format, args...)))
 }
 
-// flush prints a table.
-func (p Printer) flush(t *Table) {
+// flush prints a table. While the table is wider than Width, it leaves out the next of the optional columns.
+func (p Printer) flush(t *Table, optional ...string) {
+	if p.Width > 0 {
+		t.clip()
+		for _, heading := range optional {
+			if t.width() > p.Width {
+				t.removeColumn(heading)
+			}
+		}
+	}
 	_ = t.Flush() // see Printer
+}
+
+// cellRunesMax limits a cell of a narrowed table, because one long cell pads all rows. Names of topics and groups are shorter.
+const cellRunesMax = 256
+
+func (t *Table) clip() {
+	for _, row := range t.rows {
+		for i, cell := range row {
+			if utf8.RuneCountInString(cell) > cellRunesMax {
+				row[i] = fmt.Sprintf("%.*s…", cellRunesMax, cell)
+			}
+		}
+	}
+}
+
+// width returns the number of characters in the longest line.
+func (t *Table) width() (total int) {
+	for column := range t.rows[0] {
+		widest := 0
+		for _, row := range t.rows {
+			if column < len(row) {
+				widest = max(widest, utf8.RuneCountInString(row[column]))
+			}
+		}
+		total += widest + gap
+	}
+	if t.flags&tabwriter.AlignRight == 0 {
+		total -= gap
+	}
+	return total
+}
+
+func (t *Table) removeColumn(heading string) {
+	column := slices.Index(t.rows[0], heading)
+	for i, row := range t.rows {
+		if column >= 0 && column < len(row) {
+			t.rows[i] = slices.Delete(row, column, column+1)
+		}
+	}
 }
 
 // settings adds a row for each setting, in the order of the keys.

@@ -61,3 +61,16 @@ func TestSettingFormatsValuesOfServerAndClient(t *testing.T) {
 		t.Errorf("got\n%swant\n%s", &b, want)
 	}
 }
+
+func TestFlushLeavesOutOptionalColumnsUntilTableFits(t *testing.T) {
+	for width, want := range map[int]string{0: "A  B  C\n1  2  3\n", 7: "A  B  C\n1  2  3\n", 6: "A  C\n1  3\n", 1: "A\n1\n"} {
+		var b strings.Builder
+		w := New(&b)
+		w.Row("A", "B", "C")
+		w.Row("1", "2", "3")
+		Printer{Out: &b, Width: width}.flush(w, "ABSENT", "B", "C")
+		if b.String() != want {
+			t.Errorf("width %d: got %q, want %q", width, &b, want)
+		}
+	}
+}

@@ -115,7 +115,7 @@ func (p Printer) partitions(t *answer.Topic) {
 		}
 		w.Row(row...)
 	}
-	p.flush(w)
+	p.flush(w, "SEGMENTS", "EPOCH", "LOG END", "DIRTY BYTES")
 }
 
 func tiered(t *answer.Topic) []answer.Partition {
@@ -140,7 +140,7 @@ func (p Printer) tiers(t *answer.Topic) {
 		backlog := []string{decimal(s.BacklogBytes), (time.Duration(s.BacklogSeconds) * time.Second).String()}
 		w.Row(slices.Concat(local, remote, backlog)...)
 	}
-	p.flush(w)
+	p.flush(w, "OBJECTS", "LOCAL BYTES", "BACKLOG AGE")
 }
 
 // TierNotes returns what the tables of a tiered topic do not show. The texts are not escaped.

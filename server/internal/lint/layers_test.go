@@ -297,9 +297,9 @@ func rowAllows(row []string, pkg, imported string) bool {
 
 // frontMayShared is what front ends may import of the root's internal: requests, names and helpers without state.
 var frontMayShared = []string{
-	"admin/command", "admin/request", "admin/words", "config/oauthflow", "config/tlsconf", "payload/natsbucket", "payload/recordjson",
-	"payload/schema", "payload/tombstone", "payload/where", "rules/access", "rules/group", "rules/sequence", "rules/setting",
-	"rules/switchover", "system/backoff", "system/iolock", "system/wake",
+	"admin/command", "admin/request", "admin/table", "admin/words", "config/oauthflow", "config/tlsconf", "payload/natsbucket",
+	"payload/recordjson", "payload/schema", "payload/tombstone", "payload/where", "rules/access", "rules/group", "rules/sequence",
+	"rules/setting", "rules/switchover", "system/backoff", "system/iolock", "system/wake",
 }
 
 // bypassesService reports whether an import breaks the division between the front ends and the service.

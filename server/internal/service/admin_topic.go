@@ -23,8 +23,11 @@ import (
 const listWait = 5 * time.Second
 
 // listTopics returns the topics that the client may describe.
-func (a topicAdmin) listTopics(_ context.Context, _ request.ListTopics) (answer.Topics, *errcode.Error) {
+func (a topicAdmin) listTopics(_ context.Context, r request.ListTopics) (answer.Topics, *errcode.Error) {
 	topics := a.visibleTopics()
+	if len(r.Names) > 0 {
+		topics = slices.DeleteFunc(topics, func(t *broker.Topic) bool { return !slices.Contains(r.Names, t.Meta.Name) })
+	}
 	list := answer.Topics{Topics: make([]answer.Topic, 0, len(topics))}
 	failed := refresh(topics...)
 	deadline := time.Now().Add(listWait)

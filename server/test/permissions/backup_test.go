@@ -12,7 +12,7 @@ import (
 func init() { scenarios["only its own rule allows a backup"] = backupRules }
 
 // backupReads matches the rows that the permission for backups allows: the reads of a topic, and their forms in HTTP.
-var backupReads = regexp.MustCompile(`^(BACKUP |FETCH |(GET|OFFSETS|METADATA|TOPIC INFO) (orders|missing)$|` +
+var backupReads = regexp.MustCompile(`^(BACKUP |FETCH |(GET|OFFSETS|METADATA|TOPIC INFO|SHOW topic) (orders|missing)$|` +
 	`/v1/topics/orders($|/offsets|/records$)|/topics/orders/(partitions|settings|download|records/0/0$|(tail|search)/events))`)
 
 // tryWithBackupRule expects that the permission allows backupReads in spite of deny rules, and no other request.
