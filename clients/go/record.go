@@ -46,6 +46,17 @@ type Record struct {
 	Headers   []Header
 }
 
+// Header returns the value of the first header with the name, which is case-sensitive. ok is false only if there is no
+// such header, so an empty or null value differs from a missing header. Headers has all values of a repeated name.
+func (r *Record) Header(name string) (value []byte, ok bool) {
+	for _, h := range r.Headers {
+		if h.Name == name {
+			return h.Value, true
+		}
+	}
+	return nil, false
+}
+
 // Clone returns a copy that shares no memory with r or with the other records of its request. Use it to keep a few of
 // many records, and to keep any record with ReuseRecords.
 func (r *Record) Clone() *Record {
