@@ -40,26 +40,24 @@ func (d *decoder) reset(chunk *fetch.Chunk) {
 
 // next returns the next decoded record and moves the partition's position past it. It returns nil if none is ready.
 func (d *decoder) next() *Record {
-	if len(d.records) == 0 || d.chunk.Stale() {
+	if len(d.records) == 0 || !d.chunk.MoveTo(d.records[0].Offset+1) {
 		d.records = nil
 		return nil
 	}
 	r := &d.records[0]
 	d.records = d.records[1:]
-	d.chunk.MoveTo(r.Offset + 1)
 	return r
 }
 
 // some returns up to limit decoded records and moves the partition's position past them.
 func (d *decoder) some(limit int) []Record {
-	if len(d.records) == 0 || d.chunk.Stale() {
+	n := min(limit, len(d.records))
+	if n == 0 || !d.chunk.MoveTo(d.records[n-1].Offset+1) {
 		d.records = nil
 		return nil
 	}
-	n := min(limit, len(d.records))
 	some := d.records[:n:n]
 	d.records = d.records[n:]
-	d.chunk.MoveTo(some[n-1].Offset + 1)
 	return some
 }
 
@@ -75,7 +73,9 @@ func (d *decoder) decode(f *fetch.Fetcher) (ready bool, _ error) {
 			if !d.intact && f.Refetch(d.chunk) {
 				return false, nil
 			}
-			d.chunk.MoveTo(failed.To)
+			if !d.chunk.MoveTo(failed.To) {
+				return false, nil
+			}
 			return false, failed
 		}
 		if len(d.rest) == 0 && d.open == nil {

@@ -2,6 +2,7 @@ package fetch
 
 import (
 	"fmt"
+	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/internal/system/wake"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -17,9 +18,22 @@ type Chunk struct {
 
 	partition *partitionState // nil for an error of a topic
 	epoch     int64           // the partition's epoch when the data was requested
+	position  *cursor         // the partition's cursor in that epoch; nil for an error
 	size      int64           // bytes counted against the prefetch limit
 	gap       bool            // Err reports skipped records; reading continues at From
 }
+
+// cursor holds the offset of the next record to hand over. Each epoch of a partition has its own cursor, so that the
+// reader, which takes no lock, cannot overwrite the result of a concurrent Seek or Pause.
+type cursor struct {
+	atomic.Int64
+}
+
+// closedCursor is the value of a cursor whose epoch has ended.
+const closedCursor = -1
+
+// close ends the handing over of records, and returns the offset after the last record that was handed over.
+func (c *cursor) close() record.Offset { return record.Offset(c.Swap(closedCursor)) }
 
 // Topic returns the topic's name.
 func (c *Chunk) Topic() string { return c.partition.topic }
@@ -33,8 +47,12 @@ func (c *Chunk) Tag() any { return c.partition.tag }
 // Stale reports whether the partition was moved after the data was requested.
 func (c *Chunk) Stale() bool { return c.partition != nil && c.partition.epoch.Load() != c.epoch }
 
-// MoveTo sets the offset of the next record to hand over.
-func (c *Chunk) MoveTo(o record.Offset) { c.partition.position.Store(int64(o)) }
+// MoveTo sets the offset of the next record to hand over. It returns false if the chunk is stale. Then the records before
+// o must not be handed over.
+func (c *Chunk) MoveTo(o record.Offset) bool {
+	at := c.position.Load()
+	return at != closedCursor && c.position.CompareAndSwap(at, int64(o))
+}
 
 // Next returns the offset after the chunk, but at most End.
 func (c *Chunk) Next() record.Offset {

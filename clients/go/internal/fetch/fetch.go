@@ -122,12 +122,12 @@ type key struct {
 // partitionState is a partition that is read.
 type partitionState struct {
 	key
-	tag      any          // the Tag in the Assignment
-	position atomic.Int64 // offset of the next record to hand over
-	high     atomic.Int64 // high watermark; -1: unknown
-	epoch    atomic.Int64 // incremented when fetched records are discarded
+	tag   any          // the Tag in the Assignment
+	high  atomic.Int64 // high watermark; -1: unknown
+	epoch atomic.Int64 // incremented when fetched records are discarded
 
 	// Guarded by Fetcher.mu.
+	position   *cursor       // replaced in each epoch
 	next       record.Offset // offset of the next record to fetch
 	end        record.Offset // with UntilLatest: offset at which reading ends; otherwise -1
 	topicID    string        // of the topic that next belongs to; empty: an assigned partition waits for METADATA
@@ -233,7 +233,7 @@ func (f *Fetcher) unassignLocked(all []Assignment) {
 func (f *Fetcher) addPartitionLocked(at key, from record.Offset) *partitionState {
 	p := f.byKey[at]
 	if p == nil {
-		p = &partitionState{key: at}
+		p = &partitionState{key: at, position: new(cursor)}
 		p.high.Store(-1)
 		f.byKey[at] = p
 		f.partitions = append(f.partitions, p)
@@ -248,6 +248,8 @@ func (f *Fetcher) addPartitionLocked(at key, from record.Offset) *partitionState
 func (f *Fetcher) moveLocked(p *partitionState, o record.Offset) {
 	p.epoch.Add(1)
 	p.next, p.failures, p.retryAt, p.damaged = o, 0, time.Time{}, false
+	p.position.close()
+	p.position = new(cursor)
 	p.position.Store(int64(o))
 	f.queue = slices.DeleteFunc(f.queue, func(c *Chunk) bool {
 		stale := c.partition == p && c.Err == nil
@@ -339,7 +341,7 @@ func (f *Fetcher) Pause(topic string, id partition.ID, pause bool) {
 	for _, p := range f.selectLocked(topic, id) {
 		if p.paused != pause {
 			p.paused = pause
-			f.moveLocked(p, min(record.Offset(p.position.Load()), f.truncatedAtLocked(p)))
+			f.moveLocked(p, min(p.position.close(), f.truncatedAtLocked(p)))
 		}
 	}
 	f.mu.Unlock()

@@ -485,7 +485,7 @@ func (r *requester) readBatch() error {
 		return nil
 	}
 	p.next, p.failures = next, 0
-	r.pushLocked(&Chunk{partition: p, epoch: a.epoch, Bytes: body, From: a.from, End: a.end, size: int64(len(body))})
+	r.pushLocked(&Chunk{partition: p, epoch: a.epoch, position: p.position, Bytes: body, From: a.from, End: a.end, size: int64(len(body))})
 	return nil
 }
 
