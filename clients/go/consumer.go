@@ -179,6 +179,22 @@ func readAddress(text string) (address.Address, error) {
 	return a, nil
 }
 
+func readSeekAddress(text string) (address.Address, error) {
+	a, err := readAddress(text)
+	if err == nil && a.Position.Kind == address.None {
+		err = invalid("%s has no position to go to; add @OFFSET, @earliest, @latest or a time", text)
+	}
+	return a, err
+}
+
+func readPauseAddress(text string) (address.Address, error) {
+	a, err := readAddress(text)
+	if err == nil && a.Position.Kind != address.None {
+		err = invalid("%s has a position; leave it out", text)
+	}
+	return a, err
+}
+
 // add adds an address before the consumer starts.
 func (c *Consumer) add(ctx context.Context, text string) error {
 	a, err := readAddress(text)
@@ -230,6 +246,11 @@ func (at *PartitionOffset) startOffline(from address.Position) {
 // isMissing reports whether the partition or offset does not exist. A damaged record does exist.
 func (at *PartitionOffset) isMissing() bool {
 	return at.Error != "" && (at.Error != errcode.Corrupt || at.Offset < 0)
+}
+
+// missingError returns the error of a Seek for which isMissing is true.
+func (at *PartitionOffset) missingError() error {
+	return coded(at.Error, fmt.Sprintf("partition %d has the offsets %d to %d", at.Partition, at.LogStart, at.HighWatermark))
 }
 
 // fetchHost is a client as the host of its consumers' fetchers.
@@ -304,12 +325,9 @@ func (c *Consumer) checkConsumed(a *address.Address) error {
 // find the first few offsets after damaged data. Then the consumer reports a *CorruptError, and you can seek to a
 // higher offset.
 func (c *Consumer) Seek(ctx context.Context, addr string) error {
-	a, err := readAddress(addr)
+	a, err := readSeekAddress(addr)
 	if err != nil {
 		return err
-	}
-	if a.Position.Kind == address.None {
-		return invalid("%s has no position to go to; add @OFFSET, @earliest, @latest or a time", addr)
 	}
 	list, err := c.client.Offsets(ctx, addr)
 	if err != nil {
@@ -318,8 +336,7 @@ func (c *Consumer) Seek(ctx context.Context, addr string) error {
 	to := make(map[PartitionID]Offset)
 	for _, at := range list {
 		if at.isMissing() {
-			return fmt.Errorf("seek %s: %w",
-				addr, coded(at.Error, fmt.Sprintf("partition %d has the offsets %d to %d", at.Partition, at.LogStart, at.HighWatermark)))
+			return fmt.Errorf("seek %s: %w", addr, at.missingError())
 		}
 		to[at.Partition] = at.Offset
 	}
@@ -339,10 +356,7 @@ func (c *Consumer) Resume(addresses ...string) error { return c.pause(addresses,
 
 func (c *Consumer) pause(addresses []string, pause bool) error {
 	for _, text := range addresses {
-		a, err := readAddress(text)
-		if err == nil && a.Position.Kind != address.None {
-			err = invalid("%s has a position; leave it out", text)
-		}
+		a, err := readPauseAddress(text)
 		if err == nil {
 			err = c.checkConsumed(&a)
 		}

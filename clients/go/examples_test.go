@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"sync"
 	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -406,4 +407,61 @@ func ExampleWithToken() {
 		log.Fatal(err)
 	}
 	defer client.Close()
+}
+
+// A service writes orders to a slow database in the background. It pauses the topic during each write, so that no orders
+// pile up in its memory. The loop keeps running, and could serve other topics meanwhile.
+func ExampleGroupConsumer_Pause() {
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	_, client, done := connect(ctx)
+	defer done()
+	check := func(err error) {
+		if err != nil {
+			log.Fatal(err)
+		}
+	}
+	for _, order := range []string{"two coffees", "one tea", "a cake"} {
+		_, err := client.PublishSync(ctx, "orders", &trunkline.Message{Value: []byte(order)})
+		check(err)
+	}
+	store := func(record *trunkline.Record) {
+		fmt.Println("stored", string(record.Value))
+		if record.Offset == 2 {
+			stop()
+		}
+	}
+
+	// Commits are manual, because the loop asks for more records before a write has finished. For the same reason, the
+	// consumer waits for the write before it releases a partition.
+	var writing sync.Mutex
+	consumer, err := client.NewGroupConsumer(ctx, "billing", []string{"orders"}, trunkline.WithManualCommit(),
+		trunkline.OnRevoked(func(context.Context, *trunkline.GroupConsumer, []trunkline.GroupPartition) {
+			writing.Lock()
+			defer writing.Unlock()
+		}))
+	check(err)
+	var writers sync.WaitGroup
+	for record, err := range consumer.Records(ctx) {
+		if err != nil {
+			log.Print(err) // the loop ends by itself when ctx does
+			continue
+		}
+		check(consumer.Pause("orders"))
+		writing.Lock()
+		writers.Go(func() {
+			defer writing.Unlock()
+			store(record)
+			if err := consumer.Commit(context.WithoutCancel(ctx), record); err != nil {
+				log.Print(err) // the next owner of the partition repeats the order
+			}
+			check(consumer.Resume("orders"))
+		})
+	}
+	writers.Wait()
+	check(consumer.Close())
+	// Output:
+	// stored two coffees
+	// stored one tea
+	// stored a cake
 }

@@ -43,7 +43,8 @@ type GroupPartition struct {
 // called when SeekGroup has moved the position of a partition that the consumer owns.
 //
 // The functions of OnAssigned, OnRevoked and OnLost run one at a time, and not on the goroutine that reads the records.
-// They may call Commit, but not Close. Their context ends when the consumer is about to lose its partitions.
+// They may call Commit, Pause, Resume and Seek, but not Close. Their context ends when the consumer is about to lose its
+// partitions.
 func OnAssigned(f func(ctx context.Context, c *GroupConsumer, partitions []GroupPartition)) GroupOption {
 	return func(o *groupOptions) { o.assigned = f }
 }
@@ -101,6 +102,10 @@ type GroupConsumer struct {
 	once     iolock.Once
 	err      error // result of Close
 
+	// moving serialises the changes that depend on both the member and the fetcher. The reader of records does not take it.
+	moving iolock.Mutex
+	pauses pauses // guarded by moving
+
 	privateID privateID // only for its open transaction
 }
 
@@ -108,7 +113,7 @@ type GroupConsumer struct {
 // "orders" or "eu.>". NewGroupConsumer retries until ctx ends. A new group begins with the oldest record; CreateGroup
 // can change that.
 func (c *Client) NewGroupConsumer(ctx context.Context, group string, topics []string, opts ...GroupOption) (*GroupConsumer, error) {
-	g := &GroupConsumer{opt: groupOptions{Options: member.Options{
+	g := &GroupConsumer{pauses: make(pauses), opt: groupOptions{Options: member.Options{
 		Group: group, Topics: topics, Session: sessionDefault, CommitInterval: commitIntervalDefault,
 	}}}
 	for _, o := range opts {
@@ -149,7 +154,9 @@ type groupHost struct{ g *GroupConsumer }
 
 func (h groupHost) Assigned(ctx context.Context, all []*member.Assignment) {
 	h.call(ctx, h.g.opt.assigned, all)
-	h.g.consumer.fetcher.Assign(fetched(all))
+	h.g.moving.Lock()
+	defer h.g.moving.Unlock()
+	h.g.consumer.fetcher.Assign(h.g.nextFetchesLocked(all))
 }
 
 func (h groupHost) Revoked(ctx context.Context, all []*member.Assignment) {
@@ -195,7 +202,17 @@ func sortGroupPartitions(list []GroupPartition) {
 func fetched(all []*member.Assignment) []fetch.Assignment {
 	list := make([]fetch.Assignment, len(all))
 	for i, a := range all {
-		list[i] = fetch.Assignment{Topic: a.Topic, Partition: a.Partition, Offset: a.Start, Tag: a}
+		list[i] = fetch.Assignment{Topic: a.Topic, Partition: a.Partition, Tag: a}
+	}
+	return list
+}
+
+// nextFetchesLocked returns where and how the fetcher must continue to read assignments.
+func (c *GroupConsumer) nextFetchesLocked(all []*member.Assignment) []fetch.Assignment {
+	list := fetched(all)
+	for i, a := range all {
+		list[i].Offset, list[i].Seeks = c.member.Next(a)
+		list[i].Paused = c.pauses.has(a.Topic, a.Partition)
 	}
 	return list
 }
@@ -219,8 +236,9 @@ func (c *GroupConsumer) Records(ctx context.Context) iter.Seq2[*Record, error] {
 			}
 			d := &c.consumer.decoder
 			from := d.chunk.Tag().(*member.Assignment)
+			seeks := d.chunk.Seeks()
 			for r := d.next(); r != nil; r = d.next() {
-				if c.member.HandOver(from, r.Offset+1) && !yield(r, nil) {
+				if c.member.HandOver(from, seeks, r.Offset+1) && !yield(r, nil) {
 					return
 				}
 			}
@@ -245,7 +263,7 @@ func (c *GroupConsumer) Poll(ctx context.Context, limit int) ([]Record, error) {
 		}
 		d := &c.consumer.decoder
 		from := d.chunk.Tag().(*member.Assignment)
-		if some := d.some(limit); len(some) > 0 && c.member.HandOver(from, some[len(some)-1].Offset+1) {
+		if some := d.some(limit); len(some) > 0 && c.member.HandOver(from, d.chunk.Seeks(), some[len(some)-1].Offset+1) {
 			return some, nil
 		}
 	}
@@ -280,11 +298,9 @@ func (c *GroupConsumer) rewind(all []*member.Assignment) {
 	if len(all) == 0 {
 		return
 	}
-	list := fetched(all)
-	for i, a := range all {
-		list[i].Offset = c.member.Processed(a)
-	}
-	c.consumer.fetcher.Rewind(list)
+	c.moving.Lock()
+	defer c.moving.Unlock()
+	c.consumer.fetcher.Rewind(c.nextFetchesLocked(all))
 }
 
 // Lag returns how far the group is behind in each partition.
@@ -296,7 +312,7 @@ func (c *GroupConsumer) Lag(ctx context.Context) (*GroupLag, error) {
 func (c *GroupConsumer) MemberID() string { return c.member.ID() }
 
 // Partitions returns the partitions that the consumer owns, sorted by topic and partition. Position is the offset after
-// the last record that was delivered.
+// the last record that was delivered, or the target of a later Seek.
 func (c *GroupConsumer) Partitions() []GroupPartition {
 	var list []GroupPartition
 	for _, p := range c.member.Positions() {

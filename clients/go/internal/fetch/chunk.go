@@ -27,6 +27,7 @@ type Chunk struct {
 // reader, which takes no lock, cannot overwrite the result of a concurrent Seek or Pause.
 type cursor struct {
 	atomic.Int64
+	seeks int64 // see Assignment.Seeks; immutable once a chunk has the cursor
 }
 
 // closedCursor is the value of a cursor whose epoch has ended.
@@ -43,6 +44,9 @@ func (c *Chunk) Partition() partition.ID { return c.partition.id }
 
 // Tag returns the tag with which the partition was assigned, or nil.
 func (c *Chunk) Tag() any { return c.partition.tag }
+
+// Seeks returns the Seeks of the Assignment for which the data was requested.
+func (c *Chunk) Seeks() int64 { return c.position.seeks }
 
 // Stale reports whether the partition was moved after the data was requested.
 func (c *Chunk) Stale() bool { return c.partition != nil && c.partition.epoch.Load() != c.epoch }

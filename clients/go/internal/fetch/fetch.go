@@ -183,6 +183,8 @@ type Assignment struct {
 	Partition partition.ID
 	Offset    record.Offset // offset of the first record to fetch
 	Tag       any           // what Chunk.Tag returns for the partition's data
+	Seeks     int64         // what Chunk.Seeks returns; the owner raises it when the application seeks
+	Paused    bool          // used only by Assign
 }
 
 // Assign begins to fetch partitions. If a partition is already fetched, it begins again at the new offset with the new
@@ -191,7 +193,10 @@ func (f *Fetcher) Assign(all []Assignment) {
 	f.mu.Lock()
 	f.unassignLocked(all)
 	for _, a := range all {
-		f.addPartitionLocked(key{a.Topic, a.Partition}, a.Offset).tag = a.Tag
+		p := f.addPartitionLocked(key{a.Topic, a.Partition}, a.Offset)
+		p.tag = a.Tag
+		p.paused = a.Paused
+		p.position.seeks = a.Seeks
 	}
 	f.mu.Unlock()
 	f.stale.Store(true)
@@ -204,7 +209,11 @@ func (f *Fetcher) Rewind(all []Assignment) {
 	for _, a := range all {
 		if p := f.byKey[key{a.Topic, a.Partition}]; p != nil && p.tag == a.Tag {
 			p.verification = verification{}
+			if a.Seeks != p.position.seeks { // as in Seek, the offset is from the current log
+				p.truncation = unknownTruncation
+			}
 			f.moveLocked(p, a.Offset)
+			p.position.seeks = a.Seeks
 		}
 	}
 	f.mu.Unlock()
@@ -249,7 +258,7 @@ func (f *Fetcher) moveLocked(p *partitionState, o record.Offset) {
 	p.epoch.Add(1)
 	p.next, p.failures, p.retryAt, p.damaged = o, 0, time.Time{}, false
 	p.position.close()
-	p.position = new(cursor)
+	p.position = &cursor{seeks: p.position.seeks}
 	p.position.Store(int64(o))
 	f.queue = slices.DeleteFunc(f.queue, func(c *Chunk) bool {
 		stale := c.partition == p && c.Err == nil

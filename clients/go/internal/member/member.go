@@ -36,8 +36,8 @@ type Options struct {
 // Host reads the partitions that a Member owns. The Member makes one call at a time. ctx ends when the partitions are
 // about to be lost.
 type Host interface {
-	// Assigned starts to read partitions at the Start of each assignment. A partition that is already being read
-	// continues at the new Start.
+	// Assigned starts to read partitions at Member.Next of each assignment. A partition that is already being read
+	// continues there too.
 	Assigned(ctx context.Context, all []*Assignment)
 	// Revoked stops reading partitions. Their records can be committed until Revoked returns.
 	Revoked(ctx context.Context, all []*Assignment)
@@ -402,10 +402,16 @@ func (m *Member) Close() error {
 func (m *Member) ID() string { return m.current.Load().id }
 
 // HandOver reports whether the application may process the records of an assignment below the offset next. The records
-// that were handed over before count as processed.
-func (m *Member) HandOver(a *Assignment, next Offset) bool {
-	return m.current.Load().isValid() && m.tracker.handOver(a, next)
+// that were handed over before count as processed. seeks is the result of Next with which the records were fetched.
+func (m *Member) HandOver(a *Assignment, seeks int64, next Offset) bool {
+	return m.current.Load().isValid() && m.tracker.handOver(a, seeks, next)
 }
+
+// Seek moves all the given partitions, or none. It returns the assignments that the host must read again from Next.
+func (m *Member) Seek(positions []Position) ([]*Assignment, error) { return m.tracker.seek(positions) }
+
+// Next returns the offset of the next record to hand over, and the number of seeks in the assignment.
+func (m *Member) Next(a *Assignment) (_ Offset, seeks int64) { return m.tracker.next(a) }
 
 // Finish marks the records that were handed over as processed, because the application asks for more.
 func (m *Member) Finish() { m.tracker.finish() }

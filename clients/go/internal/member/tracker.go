@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -23,12 +24,24 @@ type Assignment struct {
 	key                 // immutable, as is Start
 	Start record.Offset // offset of the first record
 
-	// Guarded by tracker.mu. Invariant: committed <= processed <= handed.
+	// Guarded by tracker.mu. Invariants: committed <= processed, and pending <= handed.
 	state     state
-	handed    record.Offset // offset after the last record that the application got
-	processed record.Offset // offset after the last processed record
+	handed    record.Offset // offset after the last record that the application got, or the target of a later seek
+	pending   record.Offset // offset of the first record that the application holds; differs from processed only after a seek
+	processed record.Offset // position to commit; it never decreases, because the server refuses a lower position
 	committed record.Offset // position that the server has stored
+	reached   record.Offset // highest value of handed before a seek
+	seeks     int64         // number of seeks; records that were fetched before the last seek are not handed over
 }
+
+// process marks the records before next as processed.
+func (a *Assignment) process(next record.Offset) {
+	a.processed = max(a.processed, next)
+	a.pending = max(a.pending, min(next, a.handed))
+}
+
+// hasPending reports whether the application holds records that do not count as processed yet.
+func (a *Assignment) hasPending() bool { return a.pending < a.handed }
 
 type key struct {
 	Topic     string
@@ -66,7 +79,7 @@ type tracker struct {
 
 func (t *tracker) endLocked(a *Assignment) {
 	a.state = ended
-	t.hasUntracked = t.hasUntracked || a.processed < a.handed
+	t.hasUntracked = t.hasUntracked || a.hasPending()
 }
 
 // assign adds assignments. An earlier assignment of the same partition ends.
@@ -76,7 +89,7 @@ func (t *tracker) assign(generation int64, positions []Position) []*Assignment {
 	t.generation = generation
 	all := make([]*Assignment, len(positions))
 	for i, p := range positions {
-		a := &Assignment{key: key{p.Topic, p.Partition}, Start: p.Offset, handed: p.Offset, processed: p.Offset, committed: p.Offset}
+		a := &Assignment{key: key{p.Topic, p.Partition}, Start: p.Offset, handed: p.Offset, pending: p.Offset, processed: p.Offset, committed: p.Offset}
 		if earlier := t.current[a.key]; earlier != nil {
 			t.endLocked(earlier)
 		}
@@ -138,16 +151,59 @@ func (t *tracker) endAll() (uncommitted bool) {
 }
 
 // handOver reports whether the application may get the records of an assignment below the offset next. The application
-// asks for more records, so it has processed the earlier ones.
-func (t *tracker) handOver(a *Assignment, next record.Offset) bool {
+// asks for more records, so it has processed the earlier ones. seeks is the value of a.seeks at the time of the fetch.
+func (t *tracker) handOver(a *Assignment, seeks int64, next record.Offset) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.finishLocked()
-	if a.state != owned {
+	if a.state != owned || a.seeks != seeks {
 		return false
 	}
 	a.handed, t.inHand = next, mark{a, next}
 	return true
+}
+
+// seek sets the next record to hand over in partitions, and returns their assignments. After an error, none has moved.
+func (t *tracker) seek(positions []Position) ([]*Assignment, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	all := make([]*Assignment, len(positions))
+	for i, p := range positions {
+		a := t.current[key{p.Topic, p.Partition}]
+		switch {
+		case a == nil || a.state != owned:
+			return nil, errNotOwner(p.Topic, p.Partition)
+		case t.inTransaction && a.hasPending():
+			return nil, fault.Invalid("%s/%d has records in an open transaction; seek after Transact has returned", p.Topic, p.Partition)
+		}
+		all[i] = a
+	}
+	for i, a := range all {
+		t.seekLocked(a, positions[i].Offset)
+	}
+	return all, nil
+}
+
+func (t *tracker) seekLocked(a *Assignment, to record.Offset) {
+	if !a.hasPending() || to < a.pending {
+		a.pending = to
+	}
+	a.reached = max(a.reached, a.handed)
+	a.handed = to
+	a.seeks++
+	switch {
+	case t.inHand.of == a: // no commit may pass these records before the application has finished them
+		t.inHand.next = to
+	case !t.manual:
+		a.process(to)
+	}
+}
+
+// next returns the offset of the next record to hand over, and the number of seeks.
+func (t *tracker) next(a *Assignment) (_ record.Offset, seeks int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return a.handed, a.seeks
 }
 
 // finish marks the records that the application got last as processed.
@@ -164,7 +220,7 @@ func (t *tracker) finishLocked() {
 	}
 	t.inHand = mark{}
 	if !t.manual {
-		done.of.processed = max(done.of.processed, done.next)
+		done.of.process(done.next)
 	}
 	if t.moved != nil {
 		close(t.moved)
@@ -194,13 +250,13 @@ func (t *tracker) process(positions []Position) (marks []mark, stale *Position) 
 	defer t.mu.Unlock()
 	for i, p := range positions {
 		a := t.current[key{p.Topic, p.Partition}]
-		if a == nil || p.Offset > a.handed { // the position is from an earlier assignment
+		if a == nil || p.Offset > max(a.handed, a.reached) { // the position is from an earlier assignment
 			if stale == nil {
 				stale = &positions[i]
 			}
 			continue
 		}
-		a.processed = max(a.processed, p.Offset)
+		a.process(p.Offset)
 		marks = append(marks, mark{a, p.Offset})
 	}
 	return marks, stale
@@ -211,7 +267,7 @@ func (t *tracker) processAll() []mark {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, a := range t.current {
-		a.processed = a.handed
+		a.process(a.handed)
 	}
 	return t.uncommittedLocked()
 }

@@ -30,13 +30,13 @@ func (t *tracker) offsets() map[PartitionID]Offset {
 func TestRecordCountsAsProcessedWhenTheNextOneIsAskedFor(t *testing.T) {
 	k := newTracker(false)
 	all := k.assign(1, positions(5, 0))
-	if !k.handOver(all[0], 6) || len(k.offsets()) != 0 {
+	if !k.handOver(all[0], 0, 6) || len(k.offsets()) != 0 {
 		t.Errorf("to commit after the first record: %v", k.offsets())
 	}
-	if !k.handOver(all[0], 7) || k.offsets()[0] != 6 {
+	if !k.handOver(all[0], 0, 7) || k.offsets()[0] != 6 {
 		t.Errorf("to commit after the second record: %v", k.offsets())
 	}
-	if !k.handOver(all[1], 1) || k.offsets()[0] != 7 || len(k.offsets()) != 1 {
+	if !k.handOver(all[1], 0, 1) || k.offsets()[0] != 7 || len(k.offsets()) != 1 {
 		t.Errorf("to commit after a record of another partition: %v", k.offsets())
 	}
 	k.finish()
@@ -53,7 +53,7 @@ func TestRecordCountsAsProcessedWhenTheNextOneIsAskedFor(t *testing.T) {
 func TestManualTrackerWaitsForExplicitCommit(t *testing.T) {
 	k := newTracker(true)
 	all := k.assign(1, positions(0))
-	k.handOver(all[0], 10)
+	k.handOver(all[0], 0, 10)
 	k.finish()
 	if len(k.offsets()) != 0 {
 		t.Errorf("to commit: %v", k.offsets())
@@ -77,11 +77,11 @@ func TestNoRecordIsHandedOverAfterTheEndOfAnAssignment(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			k := newTracker(false)
 			a := k.assign(1, positions(0))[0]
-			if !k.handOver(a, 1) {
+			if !k.handOver(a, 0, 1) {
 				t.Fatal("the first record is refused")
 			}
 			end(k, a)
-			if k.handOver(a, 2) {
+			if k.handOver(a, 0, 2) {
 				t.Error("the second record is handed over")
 			}
 		})
@@ -91,7 +91,7 @@ func TestNoRecordIsHandedOverAfterTheEndOfAnAssignment(t *testing.T) {
 func TestSeekIsNotUndoneByRecordBeingProcessed(t *testing.T) {
 	k := newTracker(false)
 	a := k.assign(1, positions(50))[0]
-	k.handOver(a, 51)
+	k.handOver(a, 0, 51)
 	k.assign(2, positions(10))
 	k.finish()
 	if len(k.offsets()) != 0 || !slices.Equal(k.positions(), positions(10)) {
@@ -102,7 +102,7 @@ func TestSeekIsNotUndoneByRecordBeingProcessed(t *testing.T) {
 func TestRecordOfAnEarlierAssignmentCannotBeCommitted(t *testing.T) {
 	k := newTracker(true)
 	a := k.assign(1, positions(0, 0))
-	k.handOver(a[0], 20)
+	k.handOver(a[0], 0, 20)
 	k.endAll()
 	k.assign(3, positions(10))
 	marks, stale := k.process(positions(20, 5))
@@ -114,7 +114,7 @@ func TestRecordOfAnEarlierAssignmentCannotBeCommitted(t *testing.T) {
 func TestProcessingEndsWithTheNextRequestForRecords(t *testing.T) {
 	k := newTracker(false)
 	all := k.assign(1, positions(0, 0))
-	k.handOver(all[0], 1)
+	k.handOver(all[0], 0, 1)
 	if k.processing(all[1:]) != nil {
 		t.Error("a partition without records in hand is waited for")
 	}
@@ -124,7 +124,7 @@ func TestProcessingEndsWithTheNextRequestForRecords(t *testing.T) {
 		t.Error("the record is processed before the application asks for more")
 	default:
 	}
-	k.handOver(all[1], 1)
+	k.handOver(all[1], 0, 1)
 	<-moved
 	if k.processing(all[:1]) != nil {
 		t.Error("a processed record is waited for")

@@ -41,7 +41,7 @@ func (m *Member) SuspectDropped() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, a := range t.current {
-		t.isSuspect = t.isSuspect || !t.inTransaction && a.processed < a.handed
+		t.isSuspect = t.isSuspect || !t.inTransaction && a.hasPending()
 	}
 }
 
@@ -64,8 +64,9 @@ func (x *Transaction) Prepare(ctx context.Context) (_ *link.Link, requests [][]b
 		return nil, nil, fmt.Errorf("%w: group %s has reassigned a partition of the records", fault.ErrNotOwner, m.opt.Group)
 	}
 	for _, a := range t.current {
-		if a.processed < a.handed {
-			x.marks = append(x.marks, mark{a, a.handed})
+		// After a backward seek the position does not change. It is staged anyway, so that the server checks the owner.
+		if a.hasPending() || a.processed < a.handed {
+			x.marks = append(x.marks, mark{a, max(a.handed, a.processed)})
 		}
 	}
 	for rest := x.marks; len(rest) > 0; {
@@ -80,7 +81,7 @@ func (x *Transaction) Prepare(ctx context.Context) (_ *link.Link, requests [][]b
 // outcome of a transaction that has staged some, and refuses later ones.
 func (x *Transaction) Rejoin(reason error) { x.session.fail(reason) }
 
-// End ends the transaction. It returns the assignments that the host must read again from Member.Processed.
+// End ends the transaction. It returns the assignments that the host must read again from Member.Next.
 func (x *Transaction) End(isCommitted bool) (rewound []*Assignment) {
 	if x.session != nil {
 		defer func() { <-x.member.turn }()
@@ -94,14 +95,14 @@ func (x *Transaction) End(isCommitted bool) (rewound []*Assignment) {
 	t.finishLocked()
 	if isCommitted {
 		for _, m := range x.marks {
-			m.of.processed = max(m.of.processed, m.next)
+			m.of.process(m.next)
 			m.of.committed = max(m.of.committed, m.next)
 		}
 		return nil
 	}
 	for _, a := range t.current {
-		if a.processed < a.handed {
-			a.handed = a.processed
+		if a.hasPending() {
+			a.handed = a.pending
 			rewound = append(rewound, a)
 		}
 	}
