@@ -1,13 +1,25 @@
 #!/usr/bin/env bash
 # A member of a consumer group that needs only bash 4 and nc. It commits each record after it has processed it.
 # Usage: consume.sh HOST PORT GROUP TOPIC
-set -eu
+set -euf
 export LC_ALL=C # sizes count bytes
 group=$3
 
 # process gets a record's address and its value. If it fails, the script exits, and the group delivers the record again.
 process() {
 	printf '%s %s\n' "$1" "$2"
+}
+
+# read_words reads a line into words. It sends PING while it waits, because nc notices a lost server only when it writes.
+read_words() {
+	local line= part
+	until IFS= read -r -t 5 part <&3; do
+		(($? > 128)) || return 1
+		line+=$part
+		echo PING >&4
+	done
+	line+=$part
+	words=(${line%$'\r'})
 }
 
 # read_bytes reads a number of bytes into text. It leaves out zero bytes, which a variable cannot hold.
@@ -27,7 +39,7 @@ trap 'echo QUIT >&4' EXIT
 echo "CONSUME $group $4" >&4
 
 has_joined=false
-while IFS=$' \r' read -r -a words <&3; do
+while read_words; do
 	case ${words[0]-} in
 	MSG | HMSG) # MSG <address> <group> <size>, or HMSG <address> <group> <header size> <total size>
 		header_size=0
