@@ -157,7 +157,15 @@ func refusalOf(text string) (*line.Command, *errcode.Error) {
 		_, err = Help(cmd)
 	case line.Backup:
 		_, err = ParseBackup(cmd)
-	case line.Show, line.Commit, line.Accept, line.Leave, line.Auth, line.Quit:
+	case line.Show:
+		_, err = ParseShow(cmd)
+	case line.Commit:
+		if IsCommitThrough(cmd) {
+			_, err = ParseCommitThrough(cmd)
+		} else {
+			_, _, err = ParseCommit(cmd)
+		}
+	case line.Accept, line.Leave, line.Auth, line.Quit:
 		name := requestOf(strings.Join(append([]string{cmd.Verb.String()}, wordsOf(cmd)[1:]...), " "))
 		if !isComplete(name, wordsOf(cmd)[len(strings.Fields(name)):]) {
 			err = badArgs(cmd.Verb, "the arguments do not fit the grammar")
