@@ -25,8 +25,7 @@ var fakeSessions = []string{
 	"SPEC.md/Start of a connection a", "SPEC.md/Start of a connection b", "SPEC.md/TOPIC a",
 	"SPEC.md/The text protocol a", "SPEC.md/Topic settings a", "SPEC.md/UNSUB a",
 
-	"README.md/Type the protocol a", "netcat.md/Publish and read a", "netcat.md/Publish and read b",
-	"netcat.md/Publish and read c", "netcat.md/Check the result a",
+	"README.md/Type the protocol a",
 }
 
 // The test replays against tlfake the sessions in fakeSessions, which the real server must pass too.

@@ -45,6 +45,9 @@ var (
 	heading = regexp.MustCompile(`(?m)^#+ (.*)$`)
 )
 
+// tour is the page whose blocks are one session.
+const tour = "docs/guides/netcat.md"
+
 // sessions are all there are, by name.
 func sessions(t *testing.T) map[string]string {
 	t.Helper()
@@ -62,7 +65,11 @@ func sessions(t *testing.T) map[string]string {
 	}
 	for page, text := range pages {
 		for _, m := range fence.FindAllStringSubmatchIndex(text, -1) {
-			all[filepath.Base(page)+"/"+under(text[:m[0]])] = text[m[2]:m[3]]
+			name := filepath.Base(page)
+			if page != tour {
+				name += "/" + under(text[:m[0]])
+			}
+			all[name] += text[m[2]:m[3]]
 		}
 	}
 	if len(all) == len(files) {

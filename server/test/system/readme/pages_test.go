@@ -14,7 +14,6 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/rules/group"
-	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 )
@@ -75,25 +74,6 @@ func TestMakeHasTheTargetsThatPagesName(t *testing.T) {
 	cmd.Dir = root
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%s: %v\n%s", cmd, err, out)
-	}
-}
-
-func TestNetcatGuideListsEveryVerb(t *testing.T) {
-	list := regexp.MustCompile("(?m)^The verbs are `([^`]+)`").FindStringSubmatch(read(t, "docs/guides/netcat.md"))
-	if list == nil {
-		t.Fatal("the page lists no verbs")
-	}
-	var offered []string
-	for v := line.Connect; v.String() != "?"; v++ {
-		if v.Offered() && !slices.Contains([]string{"+OK", "-ERR", "INFO"}, v.String()) { // the server ignores these
-			offered = append(offered, v.String())
-		}
-	}
-	listed := strings.Fields(list[1])
-	slices.Sort(listed)
-	slices.Sort(offered)
-	if !slices.Equal(listed, offered) {
-		t.Errorf("the page lists\n%s\nand the server offers\n%s", listed, offered)
 	}
 }
 

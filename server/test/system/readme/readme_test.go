@@ -157,6 +157,9 @@ func TestDocumentedCommandsRun(t *testing.T) {
 			if _, err := exec.LookPath("openssl"); err != nil && strings.Contains(text, "$ openssl ") {
 				harness.Missing(t, "openssl is not installed: %v", err)
 			}
+			if _, err := exec.LookPath("nc"); err != nil && strings.Contains(text, "/consume.sh ") {
+				harness.Missing(t, "nc is not installed: %v", err)
+			}
 			playPage(t, page)
 		})
 	}
@@ -216,6 +219,11 @@ func prepare(t *testing.T, page, home string) (*harness.Server, *harness.Console
 		for _, variable := range manual.PrivateModule(t, root) {
 			name, value, _ := strings.Cut(variable, "=")
 			console.Set(name, value)
+		}
+	}
+	if strings.Contains(read(t, page), "$ clients/") {
+		if out, code := console.Run(t, `ln -s "$TRUNKLINE/clients" .`); code != "0" {
+			t.Fatal(out)
 		}
 	}
 	if bridge >= 0 {
