@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/admin/request"
+	"github.com/trunkline-mq/trunkline/internal/admin/typo"
 	"github.com/trunkline-mq/trunkline/internal/rules/group"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -107,25 +108,31 @@ func ParseCommitThrough(cmd *line.Command) ([]group.Position, *errcode.Error) {
 	return all, nil
 }
 
-// ErrNoConsumer returns the error for a COMMIT without a generation in a group that the connection does not consume.
-func ErrNoConsumer(cmd *line.Command, hasJoined bool) *errcode.Error {
-	if hasJoined {
-		return errcode.New(errcode.BadArgs, "after JOIN, a COMMIT needs the generation and the next offsets",
-			"use COMMIT <group> <generation> <topic>/<partition>@<next>…")
-	}
-	return errNoMember(cmd, "send CONSUME first")
-}
-
 // ErrNoMember returns the error for a member's command in a group that the connection has not joined.
 func ErrNoMember(cmd *line.Command) *errcode.Error {
+	hint := "send JOIN first"
 	if cmd.Verb == line.Leave {
-		return errNoMember(cmd, "there is nothing to leave")
+		hint = "there is nothing to leave"
 	}
-	return errNoMember(cmd, "send JOIN first")
+	return errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is not a member of group %s", errcode.Clip(cmd.Args[0])), hint)
 }
 
-func errNoMember(cmd *line.Command, hint string) *errcode.Error {
-	return errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is not a member of group %s", errcode.Clip(cmd.Args[0])), hint)
+// MissingTopics returns the notice that CONSUME has named topics that do not exist. isSwapped means that the group has the
+// name of a topic, and visible has the topics that the user may see.
+func MissingTopics(r request.Join, missing []string, isSwapped bool, visible []string) *errcode.Error {
+	what := "topic " + missing[0] + " does not exist yet"
+	if len(missing) > 1 || address.HasWildcard(missing[0]) {
+		what = "no topic matches " + strings.Join(missing, " or ") + " yet"
+	}
+	const instead = "if you meant the topic %[1]s, send LEAVE %[2]s and CONSUME %[3]s %[1]s"
+	hint := "SHOW topics lists the existing ones"
+	switch near := typo.Nearest(missing[0], visible, min(len(missing[0])/3, 3)); {
+	case near != "" && len(r.Patterns) == 1:
+		hint = fmt.Sprintf(instead, near, r.Group, r.Group)
+	case isSwapped:
+		hint = fmt.Sprintf(instead, r.Group, r.Group, missing[0])
+	}
+	return errcode.New(errcode.UnknownTopic, what, "the member waits for it; "+hint)
 }
 
 // ParseRelayedEvent parses the text after ASSIGN or REVOKE, as a broker sends it for another broker's CONSUME.

@@ -116,7 +116,9 @@ func TestConsumeRefusesMistakesAndChangesNothing(t *testing.T) {
 			"COMMIT billing orders/0@9223372036854775807": "-ERR BAD_ADDRESS …",
 			"COMMIT billing 1 orders/0@1":                 "-ERR BAD_ADDRESS …",
 			"COMMIT billing orders@latest":                "-ERR BAD_ADDRESS …",
-			"COMMIT biling":                               "-ERR STALE_GENERATION '…send CONSUME first'",
+			"COMMIT biling":                               "-ERR STALE_GENERATION '…did you mean COMMIT billing?'",
+			"COMMIT":                                      "-ERR TRANSACTION_STATE '…did you mean COMMIT billing?'",
+			"CONSUME other orders --from earliest":        "-ERR BAD_ARGS …",
 			"CONSUME billing orders":                      "-ERR BAD_ARGS '…send LEAVE first…'",
 			"JOIN billing orders":                         "-ERR BAD_ARGS '…send LEAVE first…'",
 			"UNSUB billing":                               "-ERR BAD_ARGS '…send LEAVE billing'",
@@ -232,8 +234,8 @@ func TestConsumeOfASilentProgramEnds(t *testing.T) {
 		play(t, l, "CONNECT {}\nCONSUME billing orders session=4s", "+OK")
 		expectAfterPings(t, l, "+OK m-… 0")
 		expectAfterPings(t, l, "ASSIGN …")
-		for range 20 { // any input is a sign of life, because the PING may wait behind records
-			<-time.After(time.Second)
+		for range 10 { // any input is a sign of life, because the PING may wait behind records
+			<-time.After(3700 * time.Millisecond)
 			l.Send("PING\n")
 			expectAfterPings(t, l, "PONG")
 		}
@@ -290,6 +292,7 @@ func TestConsumeFollowsTopics(t *testing.T) {
 		play(t, l, "", "ASSIGN billing … shop.a/0@0")
 		expectRecords(t, l, "shop.a/0", 0, 1)
 		play(t, l, "CONSUME orders audit", "+OK …", "-ERR ASYNC UNKNOWN_TOPIC '…topic audit does not exist yet; …CONSUME audit orders'")
+		play(t, l, "CONSUME mails order", "+OK …", "-ERR ASYNC UNKNOWN_TOPIC '…send LEAVE mails and CONSUME mails orders'")
 	})
 }
 
@@ -301,6 +304,13 @@ func TestConsumeCommitsManyPartitionsAndInTransactions(t *testing.T) {
 		play(t, l, "BEGIN\nCOMMIT billing orders/0@1\nCOMMIT", "+OK", "+OK staged", "+OK")
 		c.expectCommitted(t, 2, 0)
 		play(t, l, "BEGIN\nCOMMIT billing orders/0@1\nCOMMIT", "+OK", "-ERR OFFSET_OUT_OF_RANGE …", "-ERR TRANSACTION_ABORTED …")
+		c.send(t, "orders/0")
+		expectRecords(t, l, "orders/0", 3, 4)
+		play(t, l, "BEGIN\nCOMMIT billing orders/0@2\nSEND no/such/ x\nABORT", "+OK", "+OK staged", "-ERR BAD_ADDRESS …", "+OK")
+		play(t, l, "BEGIN\nCOMMIT billing orders/0@3\nABORT", "+OK", "-ERR STALE_GENERATION '…follows offset 2, whose transaction has failed; …'", "+OK")
+		play(t, l, "BEGIN\nCOMMIT billing orders/0@2\nCOMMIT", "+OK", "+OK staged", "+OK")
+		play(t, l, "BEGIN\nCOMMIT billing\nCOMMIT", "+OK", "+OK staged", "+OK")
+		c.expectCommitted(t, 4, 0)
 		play(t, l, "LEAVE billing", "+OK")
 
 		const partitions = 20

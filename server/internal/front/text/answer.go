@@ -1,6 +1,7 @@
 package text
 
 import (
+	"cmp"
 	"encoding/json"
 
 	"github.com/trunkline-mq/trunkline/internal/admin/command"
@@ -15,6 +16,11 @@ func (c *conn) fail(cmd *line.Command, e *errcode.Error) {
 		c.failTransaction(e)
 	}
 	c.box.Answer(func(dst []byte) []byte { return command.AppendRefusal(dst, &c.opt, cmd, e) })
+}
+
+// withHint returns e with another hint, unless that is empty.
+func withHint(e *errcode.Error, hint string) *errcode.Error {
+	return errcode.Wrap(e.Code, e.Err, e.What, cmp.Or(hint, e.Hint))
 }
 
 // ok answers a verb of NATS that succeeded. Without verbose there is no answer.

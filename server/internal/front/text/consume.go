@@ -1,20 +1,16 @@
 package text
 
 import (
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/admin/command"
 	"github.com/trunkline-mq/trunkline/internal/admin/request"
-	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
-	"github.com/trunkline-mq/trunkline/server/internal/front/text/claim"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/relay"
-	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 // This file has the commands of a client that has sent CONSUME.
@@ -89,6 +85,7 @@ func (c *conn) handleConsume(cmd *line.Command) {
 		return
 	}
 	c.groups.consumers.put(k)
+	c.groups.hasConsumed = true
 	c.reply(cmd, joinAnswer(joined.id, joined.generation), nil)
 	if missing := c.missingTopics(r); missing != nil {
 		k.send(missing)
@@ -113,15 +110,28 @@ func (c *conn) missingTopics(r request.Join) *errcode.Error {
 	if len(missing) == 0 {
 		return nil
 	}
-	what := "topic " + missing[0] + " does not exist yet"
-	if len(missing) > 1 || address.HasWildcard(missing[0]) {
-		what = "no topic matches " + strings.Join(missing, " or ") + " yet"
+	isSwapped := len(r.Patterns) == 1 && c.client.HasMatchingTopic(r.Group)
+	return command.MissingTopics(r, missing, isSwapped, c.client.TopicNames())
+}
+
+// ownCommit returns a hint for a COMMIT that names no group or a wrong group, or "" if the connection consumes nothing.
+func (c *conn) ownCommit() string {
+	var commands []string
+	for _, k := range c.groups.consumers.list() {
+		commands = append(commands, "COMMIT "+k.request.Group)
 	}
-	hint := "the member waits for it; SHOW topics lists the existing ones"
-	if len(r.Patterns) == 1 && c.client.HasMatchingTopic(r.Group) {
-		hint = fmt.Sprintf("the member waits for it; if you meant the topic %[1]s, send LEAVE %[1]s and CONSUME %[2]s %[1]s", r.Group, missing[0])
+	if len(commands) == 0 {
+		return ""
 	}
-	return errcode.New(errcode.UnknownTopic, what, hint)
+	return "did you mean " + slices.Min(commands) + "?"
+}
+
+// reportInput passes a sign of life on to the coordinators at other brokers, whose PING can wait behind many records.
+func (c *conn) reportInput(now time.Time) {
+	if now.Sub(c.groups.reported) >= excuseEvery && c.groups.consumers.count() > 0 {
+		c.groups.reported = now
+		c.groups.elsewhere.Excuse()
+	}
 }
 
 // handleForConsumer handles JOIN, ACCEPT, LEAVE or COMMIT for a group that the connection consumes. It returns false for
@@ -157,46 +167,4 @@ func (c *conn) leaveConsumer(k *consumer, cmd *line.Command) {
 		k.leave()
 	}
 	c.reply(cmd, "", err)
-}
-
-// commitRecords handles COMMIT <group> [<address>…]. The answer follows when the positions are stored.
-func (c *conn) commitRecords(k *consumer, cmd *line.Command) {
-	k.asking.Lock()
-	defer k.asking.Unlock()
-	commit, m, err := k.prepareCommit(cmd, false)
-	if err != nil || len(commit) == 0 {
-		c.reply(cmd, "", err)
-		return
-	}
-	k.noteCommitted(commit)
-	done := relay.Gather(len(commit), c.answerCommit(countPositions(commit)))
-	for generation, positions := range commit {
-		m.Commit(generation, positions, done)
-	}
-}
-
-func countPositions(commit claim.Commit) (n int) {
-	for _, positions := range commit {
-		n += len(positions)
-	}
-	return n
-}
-
-// stageRecords adds COMMIT <group> [<address>…] to the transaction.
-func (c *conn) stageRecords(k *consumer, cmd *line.Command) *errcode.Error {
-	t := c.pub.transaction
-	if err := t.refusal(abortFirst); err != nil {
-		return err
-	}
-	commit, m, err := k.prepareCommit(cmd, true)
-	if err != nil || len(commit) == 0 {
-		return err
-	}
-	for generation, positions := range commit {
-		if err := t.staged.AddPositions(service.MemberCommit{Group: k.request.Group, Member: m.id, Generation: generation, Positions: positions}); err != nil {
-			return err
-		}
-	}
-	t.onCommit = append(t.onCommit, func() { k.noteCommitted(commit) })
-	return c.countStaged(t.staged)
 }

@@ -170,7 +170,7 @@ func (k *consumer) Report(_ string, fault *errcode.Error) {
 		}
 		k.stopLocked()
 		k.conn.groups.consumers.remove(k)
-		k.send(errcode.New(fault.Code, fault.What, "send CONSUME again"))
+		k.send(withHint(fault, "send CONSUME again"))
 	})
 }
 
@@ -192,7 +192,7 @@ func (k *consumer) rejoin() {
 	report := func(err *errcode.Error) { // a person could not type between repeated errors
 		if err.Code != reported {
 			reported = err.Code
-			k.send(errcode.New(err.Code, err.What, "the server keeps trying, until you send LEAVE"))
+			k.send(withHint(err, "the server keeps trying, until you send LEAVE"))
 		}
 	}
 	join := func() *errcode.Error {
@@ -274,31 +274,4 @@ func (k *consumer) memberID() string {
 		return ""
 	}
 	return k.membership.id
-}
-
-var errRejoining = errcode.New(errcode.StaleGeneration, "the member has no partitions while the server looks for the group’s coordinator",
-	"wait for the next ASSIGN, which the uncommitted records follow")
-
-// prepareCommit returns what a COMMIT means, and the membership that has to store it.
-func (k *consumer) prepareCommit(cmd *line.Command, inTransaction bool) (claim.Commit, *membership, *errcode.Error) {
-	records, err := command.ParseCommitThrough(cmd)
-	if err != nil {
-		return nil, nil, err
-	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.membership == nil {
-		return nil, nil, errRejoining
-	}
-	if len(records) == 0 {
-		return k.claims.Delivered(), k.membership, nil
-	}
-	commit, err := k.claims.Through(records, inTransaction)
-	return commit, k.membership, err
-}
-
-func (k *consumer) noteCommitted(commit claim.Commit) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.claims.NoteCommitted(commit)
 }

@@ -125,9 +125,11 @@ func (r *topicReader) Report(e *errcode.Error) {
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		if !r.isClosed {
-			k.send(errcode.New(e.Code, e.What, "the member waits for it to come back"))
+			k.send(withHint(e, "the member waits for it to come back"))
 			k.dropTopicsLocked(r.topic)
 		}
+	case errcode.OffsetOutOfRange, errcode.Corrupt:
+		k.send(withHint(e, "the member continues with the remaining records"))
 	default:
 		if !isClosed(r.core.Done()) {
 			k.send(e)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/admin/command"
@@ -23,7 +22,8 @@ import (
 type memberships struct {
 	joined      map[string]*service.Membership // by name; only the reader uses them
 	consumers   consumers
-	inputAtPing atomic.Int64   // keepalive.lastInput at the last PING of another broker
+	hasConsumed bool           // it has sent CONSUME; only the reader uses it
+	reported    time.Time      // see reportInput; only the reader uses it
 	elsewhere   relay.Sessions // of groups that other brokers run
 	relayed     []string       // topics that existed when the client of another broker sent the next SUB; only the reader uses them
 	gone        bool           // the client of another broker has ended its connection; only the reader uses it
@@ -151,12 +151,22 @@ func (c *conn) handleCommit(cmd *line.Command) {
 		c.commitTransaction(cmd)
 	case c.handleForConsumer(cmd):
 	case command.IsCommitThrough(cmd):
-		c.fail(cmd, command.ErrNoConsumer(cmd, c.memberID(string(cmd.Args[0])) != ""))
+		c.refuseCommitThrough(cmd)
 	case c.pub.transaction != nil:
 		c.reply(cmd, "staged", c.stagePositions(cmd))
 	case !c.relayed(cmd):
 		c.commitPositions(cmd)
 	}
+}
+
+// refuseCommitThrough refuses a COMMIT without a generation in a group that the connection does not consume.
+func (c *conn) refuseCommitThrough(cmd *line.Command) {
+	if c.memberID(string(cmd.Args[0])) != "" {
+		c.fail(cmd, errcode.New(errcode.BadArgs, "after JOIN, a COMMIT needs the generation and the next offsets",
+			"use COMMIT <group> <generation> <topic>/<partition>@<next>…"))
+		return
+	}
+	c.fail(cmd, withHint(command.ErrNoMember(cmd), cmp.Or(c.ownCommit(), "send CONSUME first")))
 }
 
 // commitPositions handles COMMIT <group> <generation> <topic>/<p>@<next>…. The answer follows when the positions are

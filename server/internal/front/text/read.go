@@ -86,6 +86,9 @@ func (c *conn) handleAll(cmd *line.Command) error {
 	now := time.Now()
 	c.pub.message.NowMS = now.UnixMilli()
 	c.keepalive.lastInput.Store(steadyMS(now))
+	if c.groups.hasConsumed {
+		c.reportInput(now)
+	}
 	c.live.paceLeft = paceMax
 	defer c.flushLast()
 	published, content := int64(0), 0
@@ -160,6 +163,9 @@ func (c *conn) handle(cmd *line.Command) {
 	if c.isPeer(cmd) {
 		c.quit = true
 		return
+	}
+	if cmd.Err == nil && c.isTyped() {
+		cmd.Err = command.RefuseFlags(cmd)
 	}
 	if cmd.Err != nil {
 		c.fail(cmd, cmd.Err)

@@ -91,10 +91,6 @@ func (c *conn) Ping(queued func(number int64)) bool {
 	if c.keepalive.kind.Load() == kindUnknown {
 		return false
 	}
-	input := c.keepalive.lastInput.Load()
-	if c.groups.inputAtPing.Swap(input) != input && c.groups.consumers.count() > 0 { // the PING waits behind their records
-		c.groups.elsewhere.Excuse()
-	}
 	c.sendPing(queued)
 	return true
 }

@@ -20,7 +20,7 @@ type transaction struct {
 	staged  *service.Staged // nil after a failure
 	failure *errcode.Error  // the first one
 
-	onCommit []func() // called if the commit may have taken effect
+	onOutcome []func(failure *errcode.Error) // called when it is committed or fails, but not after ABORT
 }
 
 var errNoTransaction = errcode.New(errcode.TransactionState, "this connection has no open transaction", "send BEGIN first")
@@ -33,10 +33,20 @@ func (t *transaction) refusal(hint string) *errcode.Error {
 	return errcode.New(errcode.TransactionAborted, "the transaction has failed with "+string(t.failure.Code)+": "+t.failure.What, hint)
 }
 
+// reportOutcome calls the functions in onOutcome once. failure is nil after a commit.
+func (t *transaction) reportOutcome(failure *errcode.Error) {
+	for _, report := range t.onOutcome {
+		report(failure)
+	}
+	t.onOutcome = nil
+}
+
 // failTransaction discards the changes of the open transaction, if there is one.
 func (c *conn) failTransaction(cause *errcode.Error) {
 	if t := c.pub.transaction; t != nil && t.failure == nil {
-		*t = transaction{failure: cause}
+		t.staged = nil
+		t.failure = cause
+		t.reportOutcome(t.refusal(abortFirst))
 		c.box.SetStaged(0)
 	}
 }
@@ -87,7 +97,7 @@ func (c *conn) handleAbort(cmd *line.Command) {
 func (c *conn) commitTransaction(cmd *line.Command) {
 	t := c.pub.transaction
 	if t == nil {
-		c.fail(cmd, errNoTransaction)
+		c.fail(cmd, withHint(errNoTransaction, c.ownCommit()))
 		return
 	}
 	defer c.endTransaction()
@@ -100,11 +110,7 @@ func (c *conn) commitTransaction(cmd *line.Command) {
 	if err == nil {
 		c.awaitCoordinator(func(ctx context.Context) { first, err = t.staged.Commit(ctx, by) })
 	}
-	if err == nil || err.Code.Outcome() == errcode.Unknown {
-		for _, f := range t.onCommit {
-			f()
-		}
-	}
+	t.reportOutcome(err)
 	c.reply(cmd, describeCommit(first), err)
 	if err == nil {
 		c.broadcastStaged(t.staged)

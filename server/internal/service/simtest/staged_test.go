@@ -58,7 +58,7 @@ func TestStagedTransactionFailsWithAnyRefusal(t *testing.T) {
 			{"SEND t/9 x", "UNKNOWN_PARTITION"},
 			{"BEGIN", "TRANSACTION_STATE"},
 			{"ABORT now", "BAD_ARGS"},
-			{"COMMIT now", "BAD_ARGS"},
+			{"COMMIT now", "STALE_GENERATION"},
 			{"COMMIT g 1 t/0@0", "STALE_GENERATION"},
 			{"PUB $live 1\nx", "NOT_SUPPORTED …live subject"},
 			{"PUB t _INBOX.a 1\nx", "NOT_SUPPORTED …reply subject"},

@@ -6,18 +6,18 @@
 // processed yet. The uncommitted offsets of the earlier deliveries are then ambiguous. Clients commit in the order of
 // delivery, so the first commit that does not ascend within these offsets belongs to the new deliveries.
 //
+// In a transaction, a commit stands for the results of its records. So it must neither repeat a committed record, nor pass
+// a record whose transaction has failed.
+//
 // The package has no I/O, and its types are not safe for concurrent use.
 package claim
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/rules/group"
-	"github.com/trunkline-mq/trunkline/protocol/address"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -30,9 +30,15 @@ type Claim struct {
 	generation  group.Generation // of the assignment
 	start       record.Offset    // of the assignment
 	committed   record.Offset    // the highest offset that the client has asked to commit, or start
-	reached     record.Offset    // the highest Next of earlier assignments, if its offsets still mean the same records
 	truncations uint64           // of the log, at the last delivery
-	ambiguous   group.Range
+
+	// The client may still commit the offsets from named to the higher of Next and reached.
+	named     record.Offset // follows the last record that the client has committed
+	reached   record.Offset // the highest Next of earlier assignments, if its offsets still mean the same records
+	ambiguous group.Range
+
+	failed      record.Offset // follows the first record of a failed transaction; without effect unless it is above committed
+	isUncertain bool          // the outcome of a transaction is unknown since the assignment
 }
 
 // Deliver notes a record that is sent to the client. truncations is the number of its log's truncations.
@@ -43,6 +49,7 @@ func (c *Claim) Deliver(off record.Offset, truncations uint64) {
 			c.doubtUncommitted()
 			c.committed = min(c.committed, off)
 			c.start = min(c.start, off)
+			c.named = off
 		}
 	}
 	c.Next = off + 1
@@ -50,7 +57,7 @@ func (c *Claim) Deliver(off record.Offset, truncations uint64) {
 
 // doubtUncommitted makes the offsets ambiguous that the client may still commit for the deliveries so far.
 func (c *Claim) doubtUncommitted() {
-	uncommitted := group.Range{From: c.committed, To: max(c.reached, c.Next)}
+	uncommitted := group.Range{From: c.named, To: max(c.reached, c.Next)}
 	c.reached = 0
 	switch {
 	case isEmpty(c.ambiguous):
@@ -86,7 +93,13 @@ func (s *Set) Assign(generation group.Generation, at group.StoredPosition) {
 	c.reached = max(c.reached, c.Next)
 	if at.Next < c.committed || at.TopicID != c.TopicID {
 		c.doubtUncommitted()
+		c.failed = 0
 	}
+	if c.named >= c.reached { // no delivery is outstanding
+		c.named = at.Next
+		c.reached = 0
+	}
+	c.isUncertain = false
 	c.Position = at.Position
 	c.TopicID = at.TopicID
 	c.generation = generation
@@ -104,7 +117,7 @@ func (s *Set) Release(at group.Partition) bool {
 	if len(s.owned[at.Topic]) == 0 {
 		delete(s.owned, at.Topic)
 	}
-	mayBeCommitted := c.committed < max(c.reached, c.Next) || !isEmpty(c.ambiguous)
+	mayBeCommitted := c.named < max(c.reached, c.Next) || !isEmpty(c.ambiguous) || c.failed > c.committed
 	if mayBeCommitted && len(s.released) < releasedMax {
 		s.released[at] = c
 	}
@@ -121,72 +134,3 @@ func (s *Set) Of(topic string) []*Claim {
 
 // Find returns the claim to a partition, or nil.
 func (s *Set) Find(at group.Partition) *Claim { return s.owned[at.Topic][at.ID] }
-
-// Commit is what a coordinator is asked to store. It has the positions of each generation apart, because a later generation
-// would make the coordinator accept a position in a partition that it has assigned again.
-type Commit map[group.Generation][]group.Position
-
-// Delivered returns the commit of everything that was delivered from the member's partitions.
-func (s *Set) Delivered() Commit {
-	commit := Commit{}
-	for _, claims := range s.owned {
-		for _, c := range claims {
-			if c.Next > c.start {
-				commit[c.generation] = append(commit[c.generation], c.Position)
-			}
-		}
-	}
-	return commit
-}
-
-// Through returns the commit through some records, each of which is given as the position after it. A record that is
-// committed already is refused in a transaction, because its results would be stored twice.
-func (s *Set) Through(records []group.Position, inTransaction bool) (Commit, *errcode.Error) {
-	highest := make(map[*Claim]record.Offset, len(records))
-	for _, after := range records {
-		c := s.Find(after.Partition)
-		if err := c.check(after, inTransaction); err != nil {
-			return nil, err
-		}
-		highest[c] = max(highest[c], after.Next, c.committed)
-	}
-	commit := Commit{}
-	for c, next := range highest {
-		c.ambiguous = group.Range{}
-		commit[c.generation] = append(commit[c.generation], group.Position{Partition: c.Partition, Next: next})
-	}
-	return commit, nil
-}
-
-// check returns the error for a commit through the record before a position. c may be nil.
-func (c *Claim) check(after group.Position, inTransaction bool) *errcode.Error {
-	off := after.Next - 1
-	refuse := func(code errcode.Code, what, hint string) *errcode.Error {
-		return errcode.New(code, fmt.Sprintf("%s %s", address.AppendAddress(nil, after.Topic, after.ID, off), what), hint)
-	}
-	switch {
-	case c == nil:
-		return refuse(errcode.StaleGeneration, "is in a partition that this member does not have",
-			"continue with the next record, because the partition’s owner gets the uncommitted ones")
-	case c.ambiguous.From <= off && off < c.ambiguous.To:
-		c.ambiguous.From = after.Next
-		return refuse(errcode.StaleGeneration, "was also delivered before the group moved back",
-			"repeat the COMMIT when you have processed the record since the newest ASSIGN")
-	case off >= c.Next:
-		return refuse(errcode.OffsetOutOfRange, "has not been delivered to this member since the newest ASSIGN", "commit the address in a MSG")
-	case off < c.committed && inTransaction:
-		return refuse(errcode.OffsetOutOfRange, "is committed already", "send ABORT, and continue with the next record")
-	}
-	return nil
-}
-
-// NoteCommitted records a commit that may take effect.
-func (s *Set) NoteCommitted(commit Commit) {
-	for generation, positions := range commit {
-		for _, at := range positions {
-			if c := s.Find(at.Partition); c != nil && c.generation == generation {
-				c.committed = max(c.committed, at.Next)
-			}
-		}
-	}
-}

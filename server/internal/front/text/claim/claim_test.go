@@ -41,7 +41,9 @@ func (s *script) step(verb string, n record.Offset) string {
 	case "recreate":
 		s.topicID += "new"
 	case "all":
-		return s.outcome(s.Delivered(), nil)
+		return s.outcome(s.Through(s.Delivered(false), false))
+	case "fail", "lose": // a transaction, whose outcome is known or not
+		s.NoteFailed([]group.Position{{Partition: first, Next: n + 1}}, verb == "lose")
 	default:
 		return s.outcome(s.Through([]group.Position{{Partition: first, Next: n + 1}}, verb == "stage"))
 	}
@@ -78,6 +80,13 @@ func TestCommitsOfAMember(t *testing.T) {
 		"seek, newer record":       halfDone + "assign 0, deliver 10, commit 10 = 11",
 		"seek at another owner":    halfDone + "release 0, assign 0, deliver 9, commit 5 = " + stale,
 		"seek, then a failover":    halfDone + "assign 0, release 0, assign 0, deliver 9, commit 5 = " + stale,
+		"seek after another owner": "assign 0, deliver 9, release 0, assign 10, assign 0, deliver 9, commit 5 = " + stale,
+		"replaced after a seek":    "assign 0, deliver 9, assign 10, release 0, recreate 0, assign 0, deliver 9, commit 5 = " + stale,
+		"failed transaction":       halfDone + "fail 5, stage 6 = " + stale + ", fail 6, stage 5 = 6, stage 6 = 7",
+		"failed and skipped":       halfDone + "fail 5, commit 5 = 6, stage 7 = 8",
+		"failed while revoked":     halfDone + "release 0, fail 5, assign 5, deliver 9, stage 6 = " + stale + ", stage 5 = 6",
+		"failed, other owner":      halfDone + "release 0, fail 5, assign 6, deliver 9, stage 7 = 8",
+		"unknown outcome":          halfDone + "lose 5, stage 5 = " + stale + ", assign 5, deliver 9, stage 5 = 6",
 		"topic was replaced":       "assign 0, deliver 9, release 0, recreate 0, assign 0, deliver 9, commit 3 = " + stale,
 		"truncation, then ASSIGN":  halfDone + "truncate 0, assign 5, deliver 9, commit 8 = " + stale + ", commit 5 = 6",
 		"truncation below commits": halfDone + "truncate 0, resume 2, commit 2 = 3",
@@ -115,6 +124,23 @@ func TestCommitKeepsGenerationsApartAndIsRefusedWhole(t *testing.T) {
 	s.Release(after[1].Partition)
 	if commit, err := s.Through(after, false); err == nil {
 		t.Errorf("got %v", commit)
+	}
+}
+
+func TestOneRepetitionResolvesAllAmbiguousRecords(t *testing.T) {
+	var s Set
+	var after []group.Position
+	for id := range partition.ID(3) {
+		at := group.Partition{Topic: "t", ID: id}
+		for _, topicID := range []string{"old", "new"} {
+			s.Assign(1, group.StoredPosition{Position: group.Position{Partition: at}, TopicID: topicID})
+			s.Find(at).Deliver(0, 0)
+		}
+		after = append(after, group.Position{Partition: at, Next: 1})
+	}
+	_, refusal := s.Through(after, false)
+	if _, err := s.Through(after, false); refusal == nil || err != nil {
+		t.Errorf("got %v, and then %v", refusal, err)
 	}
 }
 

@@ -91,8 +91,12 @@ func (m *Membership) forget() {
 	}
 }
 
-// Accept confirms the revocations up to a generation. It does not wait, because an event reports any failure.
+// Accept confirms the revocations up to a generation. A REVOKE may have further lines, so Accept first waits for the answer
+// to a command without effect, which follows all of them.
 func (m *Membership) Accept(generation group.Generation) *errcode.Error {
+	if err := m.session.ask(m.relay, []byte("ACCEPT "+m.name+" 0\r\n"), func([]byte) {}); err != nil {
+		return err
+	}
 	m.relay.Ask(fmt.Appendf(nil, "ACCEPT %s %d\r\n", m.name, generation), func([]byte, error) {})
 	return nil
 }
