@@ -86,7 +86,19 @@ func nearestPage(name string) string {
 	}
 	key, _, _ := strings.Cut(name, "=")
 	keys := slices.Concat(namesOf(topicSettingRow), namesOf(groupSettingRow), namesOf(userOptionRow))
-	return cmp.Or(nearestWord(key, slices.Concat(namesOf(requestRow), keys, []string{"settings", "addresses", "positions"})), request)
+	near := nearestWord(key, slices.Concat(namesOf(requestRow), keys, []string{"settings", "addresses", "positions"}))
+	option := pageWith(func(r row) bool { return strings.Contains(r.form, "["+strings.ToLower(key)+"=") })
+	mention := pageWith(func(r row) bool { return slices.Contains(strings.Fields(r.text()), strings.ToUpper(key)) }) // such as ASSIGN
+	return cmp.Or(option, near, mention, request)
+}
+
+// pageWith returns the name of the first request that matches, or "".
+func pageWith(matches func(row) bool) string {
+	requests := rowsOf(requestRow, "")
+	if at := slices.IndexFunc(requests, matches); at >= 0 {
+		return requests[at].name
+	}
+	return ""
 }
 
 // requestOf returns the name of the request in a command that is spelt correctly.

@@ -133,7 +133,10 @@ func refusalOf(text string) (*line.Command, *errcode.Error) {
 	case cmd.Err != nil:
 		return cmd, cmd.Err
 	}
-	var err *errcode.Error
+	err := RefuseFlags(cmd)
+	if err != nil {
+		return cmd, err
+	}
 	switch cmd.Verb {
 	case line.Send, line.Pub, line.HPub:
 		_, err = PublishAddress(cmd, false)

@@ -58,6 +58,18 @@ func withSuggestion(cmd *line.Command, e *errcode.Error) *errcode.Error {
 	return errcode.Wrap(e.Code, e.Err, e.What, hint)
 }
 
+// RefuseFlags refuses a typed command that would take a flag of the CLI for the name of a new group or topic.
+func RefuseFlags(cmd *line.Command) *errcode.Error {
+	joins := cmd.Verb == line.Sub || cmd.Verb == line.Join || cmd.Verb == line.Consume
+	manages := cmd.Verb == line.Topic || cmd.Verb == line.Group
+	for _, arg := range cmd.Args {
+		if joins && bytes.HasPrefix(arg, []byte("--")) || manages && string(arg) == "--help" {
+			return badArgs(cmd.Verb, "%q is a flag of the CLI", errcode.Clip(arg))
+		}
+	}
+	return nil
+}
+
 func wordsOf(cmd *line.Command) []string {
 	words := []string{cmp.Or(string(cmd.Word), cmd.Verb.String())}
 	for _, arg := range cmd.Args {
@@ -311,6 +323,7 @@ func (r row) fits(n int) bool {
 func isRepeatable(words []string) bool {
 	text := strings.Join(words, " ")
 	hasSecret := words[0] == "AUTH" || words[0] == "CONNECT" || strings.HasPrefix(text, "USER TEST") || words[0] == "USER" && len(words) > 3
+	hasSecret = hasSecret || strings.Contains(text, "password=") || strings.Contains(text, "token=")
 	isAltered := func(r rune) bool { return !unicode.IsPrint(r) || r == '\'' || r == unicode.ReplacementChar }
 	return !hasSecret && len(text) <= suggestionBytesMax && !strings.ContainsFunc(text, isAltered)
 }
