@@ -35,7 +35,8 @@ read_bytes() {
 
 coproc nc "$1" "$2"
 exec 3<&"${COPROC[0]}" 4>&"${COPROC[1]}"
-trap 'echo QUIT >&4' EXIT
+trap '' PIPE # a write to nc fails after the connection has ended
+trap 'echo QUIT 2>/dev/null >&4 || true' EXIT
 echo "CONSUME $group $4" >&4
 
 has_joined=false
