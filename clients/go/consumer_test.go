@@ -530,8 +530,9 @@ func readThrough(t testing.TB, c *Client, topic string) []Offset {
 
 // TestClientImportsOnlyAllowedPackages keeps the client small: it imports the protocol, the codecs and nkeys, and no package of the server.
 func TestClientImportsOnlyAllowedPackages(t *testing.T) {
-	// tlfake shares the server's parser of requests, whose package for users checks passwords.
-	for pkg, more := range map[string][]string{".": nil, "./tlfake": {"github.com/xdg-go/", "golang.org/x/text/"}} {
+	// tlfake shares the server's parser of requests, whose package for users checks passwords, and the pages for HELP.
+	ofFake := []string{"github.com/xdg-go/", "golang.org/x/text/", "github.com/trunkline-mq/trunkline/docs/reference"}
+	for pkg, more := range map[string][]string{".": nil, "./tlfake": ofFake} {
 		t.Run(pkg, func(t *testing.T) { checkDependencies(t, pkg, more) })
 	}
 }
@@ -546,11 +547,11 @@ func checkDependencies(t *testing.T, pkg string, more []string) {
 		first, _, _ := strings.Cut(dep, "/")
 		mine := strings.HasPrefix(dep, ours)
 		switch {
-		case mine && (strings.HasPrefix(dep, ours+"internal/") || strings.HasPrefix(dep, ours+"protocol/") &&
+		case mine && (strings.HasPrefix(dep, ours+"internal/") || strings.HasPrefix(dep, ours+"protocol") &&
 			dep != ours+"protocol/pluginpb" || strings.HasPrefix(dep, ours+"clients/")):
+		case slices.ContainsFunc(more, func(prefix string) bool { return strings.HasPrefix(dep, prefix) }):
 		case mine, strings.Contains(dep, "grpc"), strings.Contains(dep, "viper"), strings.Contains(dep, "go-plugin"), strings.Contains(dep, "protobuf"):
 			t.Errorf("it depends on %s", dep)
-		case slices.ContainsFunc(more, func(prefix string) bool { return strings.HasPrefix(dep, prefix) }):
 		case dep == "github.com/nats-io/nkeys", strings.HasPrefix(dep, "golang.org/x/crypto/"), dep == "golang.org/x/sys/cpu": // and its imports
 		case strings.Contains(first, ".") && !strings.HasPrefix(dep, "github.com/klauspost/compress") && !strings.HasPrefix(dep, "github.com/pierrec/lz4/"):
 			t.Errorf("it depends on %s, which is not among what it may", dep)

@@ -31,7 +31,7 @@ func TestReadmeExamplesWorkOnOneServer(t *testing.T) {
 				t.Errorf("the server prints\n%swant\n%s", server.Stderr(), want)
 			}
 		case block.Kind == "nc":
-			typeSession(t, server.DialRaw(), block.Text)
+			typeSession(t, server, block.Text)
 		default:
 			console.Play(t, harness.Steps(t, block.Text), server.Ports())
 		}
@@ -46,11 +46,20 @@ func TestReadmeExamplesWorkOnOneServer(t *testing.T) {
 	}
 }
 
-// typeSession sends the lines marked with ">", and expects those marked with "<".
-func typeSession(t *testing.T, conn *harness.Line, session string) {
+// typeSession sends the lines marked with ">", and expects those marked with "<". The marks "2>" and "2<" are for a second
+// connection.
+func typeSession(t *testing.T, server *harness.Server, session string) {
 	t.Helper()
+	first, second := server.DialRaw(), server.Dial()
+	if !strings.HasPrefix(session, "< INFO") {
+		first.Read()
+	}
 	for line := range strings.Lines(session) {
-		mark, text, _ := strings.Cut(line, " ")
+		conn := first
+		if strings.HasPrefix(line, "2") {
+			conn = second
+		}
+		mark, text, _ := strings.Cut(strings.TrimPrefix(line, "2"), " ")
 		if mark == ">" {
 			conn.Send(text)
 		} else if got := conn.Read() + "\n"; !harness.Matches(text, got) {
