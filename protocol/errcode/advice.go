@@ -144,7 +144,8 @@ var advice = map[Code]Advice{
 	ChainBroken: {"Several PRODUCE requests were sent to a partition as a chain, " +
 		"and an earlier one failed. This request was not written, so that the order is kept.",
 		"Retry the failed request and all later requests with a new chain number. The Go client does this automatically."},
-	UnknownGroup: {"No consumer group has this name. Groups are created by CONSUME, JOIN or GROUP CREATE, and deleted by GROUP DELETE or after inactive_threshold.",
+	UnknownGroup: {"No consumer group has this name. Groups are created by CONSUME, JOIN or GROUP CREATE, " +
+		"and deleted by GROUP DELETE or after inactive_threshold.",
 		"trunkline group ls lists the groups. JOIN creates the group."},
 	GroupExists: {"A consumer group of this name exists already.",
 		"Use it as it is, change it with GROUP ALTER, or choose another name."},
