@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # A member of a consumer group that needs only bash 4 and nc. It commits each record after it has processed it.
 # Usage: consume.sh HOST PORT GROUP TOPIC
-set -euf
+set -eu
 export LC_ALL=C # sizes count bytes
 group=$3
 
@@ -12,20 +12,19 @@ process() {
 
 # read_words reads a line into words. It sends PING while it waits, because nc notices a lost server only when it writes.
 read_words() {
-	local line= part
+	local line='' part
 	until IFS= read -r -t 5 part <&3; do
 		(($? > 128)) || return 1
 		line+=$part
 		echo PING >&4
 	done
-	line+=$part
-	words=(${line%$'\r'})
+	IFS=$' \r' read -r -a words <<<"$line$part"
 }
 
 # read_bytes reads a number of bytes into text. It leaves out zero bytes, which a variable cannot hold.
 read_bytes() {
 	local left=$1 part
-	text=
+	text=''
 	while ((left > 0)); do
 		IFS= read -r -d '' -n "$left" part <&3
 		text+=$part

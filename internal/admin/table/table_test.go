@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/trunkline-mq/trunkline/internal/admin/words"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
@@ -46,7 +47,7 @@ func TestPrinterEscapesTextsOutsideOfTables(t *testing.T) {
 	} {
 		var b strings.Builder
 		render(Printer{Out: &b})
-		if got := b.String(); !strings.Contains(got, `\x1b\xff\n\u202e`) || strings.ContainsAny(got, "\x1b\xff\u202e") {
+		if got := b.String(); !strings.Contains(got, `\x1b\xff\n\u202e`) || strings.ContainsAny(got, "\x1b\u202e") || !utf8.ValidString(got) {
 			t.Errorf("%s: got %q", name, got)
 		}
 	}
