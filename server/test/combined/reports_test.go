@@ -211,6 +211,7 @@ func followDoctor(c *call) error {
 			command := "TOPIC DELETE " + match[2]
 			if c.number%3 > 0 {
 				command = fmt.Sprintf("MIRROR PROMOTE %s %s force=true", match[1], match[2])
+				s.promotedKept = append(s.promotedKept, match[2])
 				c.retired = filter(c.retired, func(name string) bool { return name != match[2] })
 			}
 			c.notef("%s", command)

@@ -31,6 +31,7 @@ type standby struct {
 	*world                        // has only the cluster and the token of an administrator
 	causes        map[string]int  // for which a copy may still stop, by the arguments of allowStop
 	untiered      map[string]bool // the topics whose copies may have lost evicted records, or may wait because they are tiered
+	promotedKept  []string        // the kept copies that the operator has promoted, whose groups the other cluster may have too
 	hasFailedOver bool            // a promotion was forced
 	isReturning   bool            // it is a former primary that is not fenced yet, so it must have no bridges
 	hasWayBack    bool            // the primary has a mirror too
@@ -124,6 +125,13 @@ var leftOver = regexp.MustCompile(`^the source lacks (group|user) (\S+), and has
 // localGroup matches the obstacles about a group of a former primary or of a replaced source, which the present source does not know.
 var localGroup = regexp.MustCompile(`^group (\S+) does not follow the source, because a local group|^the local group (\S+) has offsets`)
 
+// isAboutPromotedGroup reports whether a warning says that the name of a promoted copy's group is taken. Such a group stays
+// with its copy, so it collides with its original after a restore has given the original a new id.
+func (s *standby) isAboutPromotedGroup(warning string) bool {
+	isNamed := func(topic string) bool { return strings.Contains(warning, "group "+topic+":") }
+	return strings.Contains(warning, "a local group has that name") && slices.ContainsFunc(s.promotedKept, isNamed)
+}
+
 // repairsFor returns the commands with which an operator would make a mirror follow again.
 func (s *standby) repairsFor(m *answer.Mirror) (commands []string) {
 	if m.Standby.Stopped != "" {
@@ -151,7 +159,8 @@ func (s *standby) repairsFor(m *answer.Mirror) (commands []string) {
 		}
 	}
 	for _, obstacle := range m.Standby.Obstacles {
-		if match := localGroup.FindStringSubmatch(obstacle); match != nil && (s.hasFailedOver || s.causes[allTopics] > 0) {
+		hasCause := s.hasFailedOver || s.causes[allTopics] > 0 || s.isAboutPromotedGroup(obstacle)
+		if match := localGroup.FindStringSubmatch(obstacle); match != nil && hasCause {
 			commands = append(commands, "GROUP DELETE "+match[1]+match[2])
 		}
 	}

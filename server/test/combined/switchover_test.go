@@ -36,7 +36,7 @@ func (w *world) switchOver() {
 func (w *world) checkNoLossAnnounced(result trunkline.Switchover) {
 	isUnexpected := func(warning string) bool {
 		isLeftOver := w.standby.hasFailedOver && strings.Contains(warning, "stays inactive")
-		return !isLeftOver && !strings.Contains(warning, "keep the lock of the bridge")
+		return !isLeftOver && !w.standby.isAboutPromotedGroup(warning) && !strings.Contains(warning, "keep the lock of the bridge")
 	}
 	if slices.ContainsFunc(result.Warnings, isUnexpected) {
 		w.misreportf(w.topics[0], "a healthy switchover warns: %q", result.Warnings)
