@@ -15,7 +15,7 @@ import (
 
 // This file has the commands of a client that has sent CONSUME.
 
-// consumers are a connection's, by group. It is safe for concurrent use.
+// consumers holds the consumers of a connection, indexed by group. It is safe for concurrent use.
 type consumers struct {
 	mu  sync.Mutex
 	all map[string]*consumer

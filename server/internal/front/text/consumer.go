@@ -21,7 +21,7 @@ import (
 //
 // The lock order is asking, the lock of the group, mu, and the lock of the outbox.
 type consumer struct {
-	member  // for the checks of the session
+	member  // answers the coordinator's checks for silence, and writes the events
 	request request.Join
 	text    []byte // the command, for a coordinator at another broker
 	out     outbox.Stream
@@ -36,7 +36,7 @@ type consumer struct {
 	early      []func()    // events of a membership that has not started, which run with mu held
 	generation group.Generation
 	claims     claim.Set
-	readers    map[string]*topicReader // by topic
+	readers    map[string]*topicReader // the readers, indexed by topic
 }
 
 // membership is a consumer's membership in the term of one coordinator.
@@ -65,7 +65,7 @@ func newConsumer(c *conn, r request.Join, text []byte) *consumer {
 func (k *consumer) join(patient bool) (*membership, *errcode.Error) {
 	c := k.conn
 	k.mu.Lock()
-	k.early = nil // of an attempt that has failed
+	k.early = nil // discards the events of a failed attempt
 	k.mu.Unlock()
 	name := k.request.Group
 	to, err := c.client.FindGroupBroker(c.ctx, service.GroupRoute{Group: name, Creates: true, NoWait: !patient})

@@ -16,7 +16,7 @@ import (
 type recordCommit struct {
 	records    []group.Position // the positions after the last records; also set if the commit is refused
 	positions  claim.Commit
-	membership *membership // which has to store the positions
+	membership *membership // the membership that stores the positions
 }
 
 var errRejoining = errcode.New(errcode.StaleGeneration, "the member has no partitions while the server looks for the group’s coordinator",

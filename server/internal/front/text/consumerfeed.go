@@ -23,7 +23,7 @@ type topicReader struct {
 
 	// Guarded by the consumer's mu.
 	isClosed bool
-	recent   *claim.Claim // of the last record; may be nil
+	recent   *claim.Claim // the claim of the last delivered record; may be nil
 }
 
 // subscribeLocked replaces the readers of topics whose claims have changed.

@@ -22,8 +22,8 @@ import (
 type memberships struct {
 	joined      map[string]*service.Membership // by name; only the reader uses them
 	consumers   consumers
-	hasConsumed bool           // it has sent CONSUME; only the reader uses it
-	reported    time.Time      // see reportInput; only the reader uses it
+	hasConsumed bool           // the client has sent CONSUME; only the reader uses it
+	reported    time.Time      // the time of the last reportInput; only the reader uses it
 	elsewhere   relay.Sessions // of groups that other brokers run
 	relayed     []string       // topics that existed when the client of another broker sent the next SUB; only the reader uses them
 	gone        bool           // the client of another broker has ended its connection; only the reader uses it

@@ -27,10 +27,10 @@ type Claim struct {
 	group.Position // Next follows the last record that was delivered since the assignment
 	TopicID        string
 
-	generation  group.Generation // of the assignment
-	start       record.Offset    // of the assignment
+	generation  group.Generation // the generation of the assignment
+	start       record.Offset    // the first offset of the assignment
 	committed   record.Offset    // the highest offset that the client has asked to commit, or start
-	truncations uint64           // of the log, at the last delivery
+	truncations uint64           // the number of the log's truncations at the last delivery
 
 	// The client may still commit the offsets from named to the higher of Next and reached.
 	named     record.Offset // follows the last record that the client has committed
@@ -71,8 +71,8 @@ func isEmpty(r group.Range) bool { return r.From >= r.To }
 
 // Set has the claims of one member. The zero value is empty.
 type Set struct {
-	owned    map[string]map[partition.ID]*Claim // by topic
-	released map[group.Partition]*Claim         // those with uncommitted deliveries, at most releasedMax
+	owned    map[string]map[partition.ID]*Claim // the claims, indexed by topic and partition
+	released map[group.Partition]*Claim         // lost claims with uncommitted deliveries, at most releasedMax
 }
 
 // releasedMax bounds the memory of a member that does not commit while topics come and go.

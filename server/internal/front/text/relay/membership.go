@@ -24,8 +24,8 @@ type Member interface {
 	Moved(name string)
 }
 
-// Membership is a membership at another broker that this broker follows for the client, who has sent CONSUME. It has the
-// methods of a membership at this broker.
+// Membership is the membership of a CONSUME whose coordinator is another broker. Its methods match those of
+// service.Membership, and send their requests on the relay.
 type Membership struct {
 	ID string
 
@@ -115,7 +115,7 @@ func (m *Membership) Commit(generation group.Generation, positions []group.Posit
 		last := &commands[len(commands)-1]
 		*last = address.AppendAddress(append(*last, ' '), p.Topic, p.ID, p.Next)
 	}
-	late := time.AfterFunc(answerTime, func() { _ = m.relay.nc.Close() }) // which fails the commands
+	late := time.AfterFunc(answerTime, func() { _ = m.relay.nc.Close() }) // closing the relay fails the pending commands
 	finish := Gather(len(commands), func(err *errcode.Error) {
 		late.Stop()
 		done(err)
@@ -168,7 +168,7 @@ func (s *Session) Event(f *line.Frame, text []byte) error {
 // faultLocked returns the group whose membership an error is about, and that error. For others it returns "" and nil.
 func (s *Session) faultLocked(f *line.Frame) (string, *errcode.Error) {
 	about, text, _ := strings.Cut(string(f.Detail), ": ")
-	isAbout := func(name string) bool { return errcode.Clean("JOIN "+name) == about } // which shortens a long name
+	isAbout := func(name string) bool { return errcode.Clean("JOIN "+name) == about } // Clean shortens a long name, as the sender has done
 	what, hint, _ := strings.Cut(text, "; ")
 	fault := errcode.New(errcode.Code(f.Code), what, hint)
 	for name := range s.members {

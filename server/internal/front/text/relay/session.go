@@ -49,7 +49,7 @@ type Session struct {
 	mu      sync.Mutex
 	relay   *Relay
 	joined  map[string]string        // the client's member ids, by group
-	members map[string]*Membership   // by group
+	members map[string]*Membership   // the memberships of CONSUME, indexed by group
 	subs    map[string]*Subscription // by sid
 	pings   []int64                  // numbers of the PINGs to the client that stand for one of the other broker
 	over    bool
