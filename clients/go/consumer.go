@@ -187,12 +187,23 @@ func readSeekAddress(text string) (address.Address, error) {
 	return a, err
 }
 
-func readPauseAddress(text string) (address.Address, error) {
-	a, err := readAddress(text)
-	if err == nil && a.Position.Kind != address.None {
-		err = invalid("%s has a position; leave it out", text)
+// readPauseAddresses parses and checks all addresses of a Pause or Resume, so that an error changes nothing.
+func readPauseAddresses(texts []string, checkConsumed func(*address.Address) error) ([]address.Address, error) {
+	all := make([]address.Address, len(texts))
+	for i, text := range texts {
+		a, err := readAddress(text)
+		if err != nil {
+			return nil, err
+		}
+		if a.Position.Kind != address.None {
+			return nil, invalid("%s has a position; leave it out", text)
+		}
+		if err := checkConsumed(&a); err != nil {
+			return nil, err
+		}
+		all[i] = a
 	}
-	return a, err
+	return all, nil
 }
 
 // add adds an address before the consumer starts.
@@ -355,14 +366,11 @@ func (c *Consumer) Pause(addresses ...string) error { return c.pause(addresses, 
 func (c *Consumer) Resume(addresses ...string) error { return c.pause(addresses, false) }
 
 func (c *Consumer) pause(addresses []string, pause bool) error {
-	for _, text := range addresses {
-		a, err := readPauseAddress(text)
-		if err == nil {
-			err = c.checkConsumed(&a)
-		}
-		if err != nil {
-			return err
-		}
+	all, err := readPauseAddresses(addresses, c.checkConsumed)
+	if err != nil {
+		return err
+	}
+	for _, a := range all {
 		c.fetcher.Pause(string(a.Topic), a.Partition, pause)
 	}
 	return nil

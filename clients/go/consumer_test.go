@@ -191,6 +191,9 @@ func TestSeekPauseAndResume(t *testing.T) {
 	if err := r.Pause("u"); !errors.Is(err, ErrInvalid) {
 		t.Error(err)
 	}
+	if err := r.Pause("t/0", "u"); !errors.Is(err, ErrInvalid) || r.Partitions()[0].Paused {
+		t.Errorf("a refused Pause returns %v, and leaves %+v", err, r.Partitions())
+	}
 }
 
 // Otherwise the records at the new position would arrive only after the pending FETCH has waited for a minute.

@@ -41,16 +41,9 @@ func (c *GroupConsumer) Pause(addresses ...string) error { return c.pause(addres
 func (c *GroupConsumer) Resume(addresses ...string) error { return c.pause(addresses, false) }
 
 func (c *GroupConsumer) pause(addresses []string, isPaused bool) error {
-	all := make([]address.Address, len(addresses))
-	for i, text := range addresses {
-		a, err := readPauseAddress(text)
-		if err == nil {
-			err = c.checkConsumed(&a)
-		}
-		if err != nil {
-			return err
-		}
-		all[i] = a
+	all, err := readPauseAddresses(addresses, c.checkConsumed)
+	if err != nil {
+		return err
 	}
 	c.moving.Lock()
 	defer c.moving.Unlock()
