@@ -222,6 +222,9 @@ func (s *sender) passLocked(p *sharedPartition, from *groupreader.Reader, at rec
 	case errors.As(err, &truncated):
 		from.Release()
 		s.truncateLocked(p)
+		if off, isDue := p.records.Again(); isDue && off == at && at >= p.log.ReadBound() { // this broker's replica lags
+			return false
+		}
 	case start > at && !copied:
 		s.trimRecordsLocked(p, start)
 	case errors.As(err, &damage):
@@ -242,14 +245,14 @@ func (s *sender) passLocked(p *sharedPartition, from *groupreader.Reader, at rec
 	case copied:
 		s.letters.postponeLocked([]group.Copy{p.records.Copies()[at]}) // a restore may bring the letter back
 		p.records.Skip(at)
+	case from.Cursor.Offset() <= at: // the record cannot be read here yet
+		return false
 	case from == &p.again:
 		from.Release()
 		p.records.Remove(at)
-	case from.Cursor.Offset() > at: // there are no records, only marks
+	default: // there are no records, only marks
 		p.records.Pass(from.Cursor.Offset(), false)
 		p.watch.noteRead(false)
-	default:
-		return false
 	}
 	s.changedLocked(p, time.Now())
 	return true

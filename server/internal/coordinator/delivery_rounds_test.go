@@ -7,6 +7,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/system/logio"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
 func TestDeliverSendsSelectedRecordsWithinTheLimits(t *testing.T) {
@@ -136,5 +137,28 @@ func TestPassSkipsOnlyRecordsThatCannotBeReadLater(t *testing.T) {
 		f.expect("continues", s.passLocked(p, &p.fresh, 0, row.err), row.next > 0)
 		f.expect("position", p.records.Position(), row.next)
 		f.expect("skipped", p.records.Skipped(), row.next)
+	})
+}
+
+func TestDeliverAwaitsARedeliveryThatItsViewOfTheLogLacks(t *testing.T) {
+	runRows(t, map[string]record.Offset{"the log ends before it": 3, "the log ends at it": 4}, func(f *fixture, end record.Offset) {
+		f.create(sharing, "{}")
+		r := f.subscribe()
+		f.ack(r, 0, 1, 2, 3)
+		useLog := func(log *commitlog.Partition) {
+			g := f.group()
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			g.sender.partitionLocked(onlyPartition).log = log
+		}
+		f.topic.records.locked(func() { f.topic.records.end = end })
+		useLog(f.openLog("1", f.topic.records)) // as at a new coordinator whose replica lags
+		f.report(Ack{Of: r.delivery(4), Kind: jetstream.Refused})
+		f.pass(offlineRetry / 2)
+		f.expectStored("4")
+		f.topic.records.locked(func() { f.topic.records.end = 5 })
+		useLog(f.topic.log)
+		f.pass(offlineRetry)
+		f.expect("delivered", r.got, offsets{0, 1, 2, 3, 4, 4})
 	})
 }
