@@ -218,11 +218,17 @@ func isRepeatable(err error) bool {
 
 // askWhile works like ask, but repeats the request only after failures for which repeatable returns true.
 func (c *Client) askWhile(ctx context.Context, text string, repeatable func(error) bool) (a link.Answer, repeated bool, err error) {
+	return c.repeat(ctx, text, repeatable, func(l *link.Link) (link.Answer, error) { return l.Call(ctx, text, false) })
+}
+
+// repeat implements askWhile for any call. text describes the request in the log.
+func (c *Client) repeat(ctx context.Context, text string, repeatable func(error) bool,
+	call func(*link.Link) (link.Answer, error)) (a link.Answer, repeated bool, err error) {
 	var previous error
 	for try := 1; ; try++ {
 		var l *link.Link
 		if l, err = c.main.Get(ctx); err == nil {
-			if a, err = l.Call(ctx, text, false); err == nil {
+			if a, err = call(l); err == nil {
 				return a, repeated, nil
 			}
 		}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
@@ -240,4 +242,16 @@ func (c *Client) RestoreGroups(ctx context.Context) ([]RestoredGroup, error) {
 	}
 	var list answer.Restored
 	return list.Groups, decode("GROUP RESTORE", a.Data, &list)
+}
+
+// writeSettings appends settings in the order of their names.
+func writeSettings(text *strings.Builder, settings map[string]string) error {
+	for _, key := range slices.Sorted(maps.Keys(settings)) {
+		setting := key + "=" + settings[key]
+		if err := checkField("setting", setting); err != nil {
+			return err
+		}
+		text.WriteString(" " + setting)
+	}
+	return nil
 }

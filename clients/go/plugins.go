@@ -50,11 +50,17 @@ func (c *Client) ReloadPluginAt(ctx context.Context, broker int32, plugin string
 	return c.reloadPlugin(ctx, plugin, fmt.Sprint(" broker=", broker))
 }
 
-func (c *Client) reloadPlugin(ctx context.Context, plugin, at string) error {
+// ReloadPluginAcceptingReorder is ReloadPlugin for a partitioner whose changed configuration may move keys. Its topics then
+// use the new configuration on all brokers, which must have it in their files.
+func (c *Client) ReloadPluginAcceptingReorder(ctx context.Context, plugin string) error {
+	return c.reloadPlugin(ctx, plugin, " accept_reorder=true")
+}
+
+func (c *Client) reloadPlugin(ctx context.Context, plugin, options string) error {
 	if err := checkField("plugin name", plugin); err != nil {
 		return err
 	}
-	if _, _, err := c.ask(ctx, "PLUGIN RELOAD "+plugin+at); err != nil {
+	if _, _, err := c.ask(ctx, "PLUGIN RELOAD "+plugin+options); err != nil {
 		return fmt.Errorf("reload plugin %s: %w", plugin, err)
 	}
 	return nil

@@ -2,6 +2,7 @@ package trunkline
 
 import (
 	"context"
+	"encoding/json/v2"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
+	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -54,6 +57,7 @@ type Plan struct {
 	Version    int64  `json:"version"`
 	Kind       string `json:"kind"`
 	Partitions int32  `json:"partitions,omitempty"`
+	Reorders   int64  `json:"reorders,omitempty"` // see partition.Plan
 }
 
 // Partition describes one partition of a Topic. Only Topics and TopicInfo fill in the extent of the log.
@@ -89,45 +93,69 @@ func (c *Client) CreateTopic(ctx context.Context, name string, config TopicConfi
 	if err := checkField("topic name", name); err != nil {
 		return err
 	}
-	var text strings.Builder
-	text.WriteString("TOPIC CREATE " + name)
+	words := []string{"CREATE", name}
 	if config.Partitions != 0 {
-		text.WriteString(" partitions=" + strconv.Itoa(config.Partitions))
+		words = append(words, "partitions="+strconv.Itoa(config.Partitions))
 	}
-	if err := writeSettings(&text, config.Settings); err != nil {
-		return err
-	}
-	_, repeated, err := c.ask(ctx, text.String())
+	repeated, err := c.askWithSettings(ctx, words, config.Settings)
 	if err != nil && !(repeated && fault.HasCode(err, errcode.TopicExists)) {
 		return fmt.Errorf("create topic %s: %w", name, err)
 	}
 	return nil
 }
 
-// writeSettings appends settings in the order of their names.
-func writeSettings(text *strings.Builder, settings map[string]string) error {
+// askWithSettings sends TOPIC with some words and settings. If the settings of a partitioner do not fit into a control line,
+// it sends the words as a payload.
+func (c *Client) askWithSettings(ctx context.Context, words []string, settings map[string]string) (repeated bool, _ error) {
+	forPartitioner := make(map[string]string)
+	isTypable := true
 	for _, key := range slices.Sorted(maps.Keys(settings)) {
-		setting := key + "=" + settings[key]
-		if err := checkField("setting", setting); err != nil {
-			return err
+		word := key + "=" + settings[key]
+		err := checkField("setting", word)
+		if name, ok := strings.CutPrefix(key, partitioning.Prefix); ok {
+			forPartitioner[name] = settings[key]
+			isTypable = isTypable && err == nil
+		} else if err != nil {
+			return false, err
 		}
-		text.WriteString(" " + setting)
+		words = append(words, word)
 	}
-	return nil
+	if _, fault := partitioning.New(forPartitioner); fault != nil {
+		return false, invalid("%s", fault.Text())
+	}
+	text := "TOPIC " + strings.Join(words, " ")
+	if len(forPartitioner) == 0 || isTypable && len(text) <= c.opt.ControlLine {
+		_, repeated, err := c.ask(ctx, text)
+		return repeated, err
+	}
+	payload, err := json.Marshal(words)
+	if err != nil {
+		return false, invalid("a setting is not text: %v", err)
+	}
+	if limit := c.Info().MaxPayload; len(payload) > limit {
+		return false, invalid("the settings have %d bytes as JSON, and the server's limits.payload is %d", len(payload), limit)
+	}
+	_, repeated, err = c.repeat(ctx, "TOPIC "+words[0], isRepeatable, func(l *link.Link) (link.Answer, error) {
+		err := c.checkVerb(ctx, l, "TOPIC "+words[0]) // a server before 0.8.0 has no such help, and would read the payload as a command
+		if fault.HasCode(err, errcode.BadArgs) {
+			err = fmt.Errorf("settings of a partitioner need a server of version 0.8.0: %w", ErrNotSupported)
+		}
+		if err != nil {
+			return link.Answer{}, err
+		}
+		return l.CallBody(ctx, fmt.Sprint("TOPIC ", len(payload)), payload)
+	})
+	return repeated, err
 }
 
 // AlterTopic changes settings of a topic. When it returns nil, the change is durable and applies to records published
-// from then on. It returns ErrNotFound if the topic does not exist.
+// from then on. It returns ErrNotFound if the topic does not exist. The keys that begin with "partitioner." may have any
+// text as their values, up to 256 KiB in all. An empty value removes such a setting.
 func (c *Client) AlterTopic(ctx context.Context, name string, settings map[string]string) error {
 	if err := checkField("topic name", name); err != nil {
 		return err
 	}
-	var text strings.Builder
-	text.WriteString("TOPIC ALTER " + name)
-	if err := writeSettings(&text, settings); err != nil {
-		return err
-	}
-	if _, _, err := c.ask(ctx, text.String()); err != nil {
+	if _, err := c.askWithSettings(ctx, []string{"ALTER", name}, settings); err != nil {
 		return fmt.Errorf("alter topic %s: %w", name, err)
 	}
 	return nil

@@ -32,9 +32,10 @@ type Spec struct {
 	// Data is the data directory for plugins that store files, passed in the environment. It may be empty.
 	Data string
 	// RunDir is the directory for sockets. Each plugin uses a subdirectory of its kind and name, with mode 0700, which
-	// is cleared at each start. Two supervisors of the same kind and name must not share it. A socket's path has at
-	// most 107 bytes, so keep it short.
+	// is cleared at each start. A socket's path has at most 107 bytes, so keep it short.
 	RunDir string
+	// Slot replaces the name in that subdirectory, unless it is 0. So one plugin can have several supervisors.
+	Slot int
 	// Files returns the descriptors that the child inherits, from 3 on. It is called for each start; the host closes
 	// the files in any case. nil: the child inherits none.
 	Files func() ([]*os.File, error)

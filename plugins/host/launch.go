@@ -339,6 +339,9 @@ func closeAll(files []*os.File) error {
 // prepareRunDir creates the empty, private directory for the socket. The process that used it before has ended.
 func (s *Supervisor) prepareRunDir() (string, error) {
 	dir := filepath.Join(s.spec.RunDir, s.spec.Kind+"-"+s.spec.Name)
+	if s.spec.Slot != 0 {
+		dir = filepath.Join(s.spec.RunDir, fmt.Sprint(s.spec.Kind, "-+", s.spec.Slot)) // no plugin's name has a +
+	}
 	if s.second {
 		dir += "~" // the old instance still uses the other directory
 	}

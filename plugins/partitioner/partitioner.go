@@ -16,7 +16,7 @@ type Partitioner interface {
 	// Describe tells what the plugin is.
 	Describe(ctx context.Context) (Description, error)
 	// Plan states the strategy for a topic. The core sets Version when it commits the plan. ErrRefused if the plugin
-	// cannot serve such a topic.
+	// cannot serve such a topic; the user gets a permanent error with the text of yours.
 	Plan(ctx context.Context, r PlanRequest) (partition.Plan, error)
 }
 
@@ -43,12 +43,23 @@ func (r PlanRequest) Check() error {
 // ErrRefused is a partitioner's "not for this topic". It keeps its identity across the wire.
 var ErrRefused = errors.New("REFUSED: the partitioner does not serve this topic")
 
+// Configurable is what a partitioner is besides, if topics may give it settings. Calls may run concurrently.
+type Configurable interface {
+	// WithSettings returns the partitioner for the topics that have these settings, and does not change its receiver,
+	// which serves the topics without any. The names lack the prefix "partitioner.", and no value is empty. An error
+	// refuses the settings, and the user sees its text. An unknown name must be refused.
+	//
+	// The result is kept, so this is the place to parse a table. It may take up to 2 s, while publishes wait.
+	WithSettings(ctx context.Context, settings map[string]string) (Partitioner, error)
+}
+
 // Assigner is what a partitioner is besides, if its plans are of partition.KindCalled. Calls may run concurrently.
 type Assigner interface {
 	// Assign writes the partition of each key of r to the same place in to, which has r.Keys.Len() elements. The answer
-	// depends on topic, number of partitions and key alone, today and after a restart, and is in [0, r.Partitions): the
-	// core asks for some keys again and refuses publishes when answers differ. It should take at most 50 ms, because
-	// publishes wait for it. An error refuses the whole write; nothing of it is published. r's slices are the caller's.
+	// depends on topic, settings, number of partitions and key alone, today and after a restart, and is in
+	// [0, r.Partitions): the core asks for some keys again and refuses publishes when answers differ. It should take at
+	// most 50 ms, because publishes wait for it. An error refuses the whole write; nothing of it is published. r's slices
+	// are the caller's.
 	Assign(ctx context.Context, r AssignRequest, to []partition.ID) error
 }
 

@@ -140,7 +140,7 @@ var advice = map[Code]Advice{
 		"its configuration is wrong, it exited immediately, or it would move record keys to other partitions.",
 		"The message gives the reason. trunkline plugin ls shows when a slow start has ended, " +
 			"and trunkline plugin verify FILE shows a file's hash. If a partitioner would move keys, " +
-			"restore its previous version, or give the new version another name and alter the topic with accept_reorder=true."},
+			"keep its previous version. To accept a changed configuration, run trunkline plugin reload with --all --accept-reorder."},
 	ChainBroken: {"Several PRODUCE requests were sent to a partition as a chain, " +
 		"and an earlier one failed. This request was not written, so that the order is kept.",
 		"Retry the failed request and all later requests with a new chain number. The Go client does this automatically."},

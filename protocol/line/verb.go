@@ -70,7 +70,7 @@ const (
 	text                 // SEND: an address, one blank, data to the line end
 	payload              // fields, the last one the payload's size
 	headers              // fields, the last two the header's and the total size
-	maybe                // FETCH: a payload follows where the only field is a number
+	maybe                // FETCH and TOPIC: a payload follows where the only field is a number
 )
 
 var verbs = [verbCount]struct {
@@ -95,7 +95,7 @@ var verbs = [verbCount]struct {
 	Send:       {"SEND", text, 0, 0, "SEND <address> <text>", true},
 	Get:        {"GET", fields, 0, 0, "GET <address> [count]", true},
 	Quit:       {"QUIT", fields, 0, 0, "QUIT", true},
-	Topic:      {"TOPIC", fields, 0, 0, "TOPIC CREATE|LIST|INFO|GROUPS|ALTER|TRIM|COMPACT|DELETE …", true},
+	Topic:      {"TOPIC", maybe, 0, 0, "TOPIC CREATE|LIST|INFO|GROUPS|ALTER|TRIM|COMPACT|DELETE …", true},
 	Metadata:   {"METADATA", fields, 0, 0, "METADATA [topic…]", true},
 	Produce:    {"PRODUCE", payload, 1, 5, "PRODUCE <topic>/<partition> [acks=0|1|all] [timeout=<time>] [plan=<version>] [chain=<number>] <#bytes>", true},
 	Fetch:      {"FETCH", maybe, 0, 0, "FETCH <topic>/<partition>@<offset>… [max=<size>] [wait=<time>] [min=<size>], or FETCH <#bytes> and JSON", true},

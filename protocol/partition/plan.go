@@ -19,6 +19,9 @@ type Plan struct {
 	Partitions int32  `json:"partitions"` // number of partitions for which the plan was made
 	// Partitioner is the plugin that has returned the plan. Empty: the one with the name Kind.
 	Partitioner string `json:"partitioner,omitempty"`
+	// Reorders counts the changes of the partitioner's settings, configuration or program that were allowed to move keys.
+	// The core sets it. Unlike Version, a restored or copied topic takes it from its source.
+	Reorders int64 `json:"reorders,omitempty"`
 }
 
 // By is the name of the partitioner whose plan it is.
@@ -37,5 +40,5 @@ func (p Plan) Places(q Plan) bool {
 	if p.Partitions != q.Partitions {
 		return false
 	}
-	return p.Partitions == 1 || p.Keyed() && p.Kind == q.Kind && (p.Kind != KindCalled || p.By() == q.By())
+	return p.Partitions == 1 || p.Keyed() && p.Kind == q.Kind && (p.Kind != KindCalled || p.By() == q.By() && p.Reorders == q.Reorders)
 }

@@ -9,6 +9,9 @@ import (
 
 const fixedNote = " Can be set only when the topic is created."
 
+// PartitionerKeys stands for the keys of all settings that a topic gives to its partitioner.
+const PartitionerKeys = "partitioner.NAME"
+
 // Setting is one setting.
 type Setting struct {
 	Key     string
@@ -34,6 +37,9 @@ func All() []Setting {
 		{Key: "partitioner", Default: "murmur2", Range: "murmur2, crc32, fnv1a, jump, roundrobin, sticky, or a plugin's name",
 			Effect: "How record keys map to partitions. murmur2 matches Kafka, crc32 matches librdkafka, " +
 				"fnv1a matches NATS, and jump is a consistent hash. roundrobin and sticky ignore the key."},
+		{Key: PartitionerKeys, Range: "text, up to 256 KiB for all names and values of a topic; an empty value removes the setting",
+			Effect: "A setting for the topic's partitioner plugin, such as partitioner.separator. The plugin can refuse it. " +
+				"If the topic has records, a change requires accept_reorder=true. Choosing another partitioner removes these settings."},
 		{Key: "storage", Default: "filelog", Range: "filelog, memory, archive, or a plugin's name", Fixed: true,
 			Effect: "Where records are stored: in segment files (filelog), " +
 				"in memory until the server stops (memory), or as separate files in a directory (archive)."},

@@ -21,6 +21,8 @@ var (
 	partitioners = []string{"murmur2", "crc32", "fnv1a", "jump", "roundrobin", "sticky"}
 )
 
+var errPartitionerSettings = errcode.New(errcode.BadSetting, "the included partitioners take no settings", "leave them out")
+
 // createLocked creates a topic.
 func (s *Server) createLocked(r request.CreateTopic) (*topic, *errcode.Error) {
 	if err := address.ValidPlainTopic(r.Name); err != nil {
@@ -29,6 +31,8 @@ func (s *Server) createLocked(r request.CreateTopic) (*topic, *errcode.Error) {
 	t := &topic{server: s, name: r.Name, set: r.Set, store: cmp.Or(r.Storage, "filelog")}
 	t.set.Replicas = max(t.set.Replicas, 1)
 	switch {
+	case !r.Set.Partitioner.IsEmpty():
+		return nil, errPartitionerSettings
 	case r.Adopt:
 		return nil, errcode.New(errcode.BadSetting, "this server has no files to adopt", "it is a fake one, for tests")
 	case !slices.Contains(stores, t.store):
@@ -137,6 +141,9 @@ func (s *Server) alterLocked(r request.AlterTopic) *errcode.Error {
 	t, err := s.lookupLocked(r.Name)
 	if err != nil {
 		return err
+	}
+	if len(r.PartitionerSettings) > 0 {
+		return errPartitionerSettings
 	}
 	plan, set := t.plan.Plan(), t.set
 	if err := r.Settings.Apply(set.Set); err != nil {

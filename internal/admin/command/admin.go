@@ -3,6 +3,7 @@ package command
 import (
 	"bytes"
 	"cmp"
+	"encoding/json/v2"
 	"fmt"
 	"slices"
 	"strings"
@@ -20,6 +21,13 @@ func ParseAdmin(cmd *line.Command) (request.Admin, *errcode.Error) {
 		args[i] = string(arg)
 	}
 	switch cmd.Verb {
+	case line.Topic:
+		if cmd.Payload == nil {
+			break
+		}
+		if err := json.Unmarshal(cmd.Payload, &args); err != nil {
+			return nil, errcode.New(errcode.BadJSON, "the payload of TOPIC is not an array of strings", `send the words, as in ["ALTER","visits","key=value"]`)
+		}
 	case line.Metadata:
 		return request.Metadata{Topics: args}, nil
 	case line.Offsets:
@@ -118,8 +126,7 @@ func (c subcommand) parseServer() (request.Admin, *errcode.Error) {
 	case "PLUGIN INFO":
 		return c.plugin()
 	case "PLUGIN RELOAD":
-		p, err := c.plugin()
-		return request.ReloadPlugin{Plugin: p.Plugin, Broker: p.Broker}, err
+		return c.reloadPlugin()
 	case "BRIDGE LIST":
 		return request.ListBridges{}, c.noArgs()
 	case "BRIDGE STATE":
@@ -146,6 +153,17 @@ func (c subcommand) plugin() (request.PluginInfo, *errcode.Error) {
 	}
 	return request.PluginInfo{}, errcode.New(errcode.BadArgs, c.String()+" names no plugin",
 		fmt.Sprintf("use %s <kind>/<name>, as in %s partitioner/murmur2", c, c))
+}
+
+// reloadPlugin parses <kind>/<name> [broker=<id>] [accept_reorder=true].
+func (c subcommand) reloadPlugin() (request.ReloadPlugin, *errcode.Error) {
+	accepts := slices.Contains(c.args, "accept_reorder=true")
+	c.args = slices.DeleteFunc(c.args, func(arg string) bool { return arg == "accept_reorder=true" || arg == "accept_reorder=false" })
+	p, err := c.plugin()
+	if err == nil && accepts && p.Kind != "partitioner" {
+		err = errcode.New(errcode.BadArgs, "accept_reorder applies only to partitioners", "leave it out")
+	}
+	return request.ReloadPlugin{Plugin: p.Plugin, Broker: p.Broker, AcceptReorder: accepts}, err
 }
 
 // cutBroker removes an argument broker=<id>. Without one it returns AnyBroker.

@@ -8,8 +8,10 @@ import (
 	"sync"
 	"unicode/utf8"
 
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/protocol/topicsetting"
 )
 
 // helpColumns is the width of a page. Some terminals break a line that fills all 80 columns.
@@ -65,6 +67,9 @@ var helpPages = sync.OnceValue(func() map[string]string {
 // Help returns the answer to HELP [name].
 func Help(cmd *line.Command) (string, *errcode.Error) {
 	name := strings.Join(wordsOf(cmd)[1:], " ")
+	if strings.HasPrefix(name, partitioning.Prefix) {
+		name = topicsetting.PartitionerKeys
+	}
 	if page, ok := helpPages()[strings.ToLower(name)]; ok {
 		return page, nil
 	}

@@ -9,6 +9,7 @@ import (
 	"unicode"
 
 	"github.com/trunkline-mq/trunkline/internal/admin/typo"
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
@@ -29,6 +30,7 @@ var spellings = map[string]string{
 var shellOnly = []string{
 	"bench", "completion", "context", "errors", "log", "request", "version", "topic copy", "cluster up", "bucket put", "bucket rm",
 	"mirror switchover", "schedule enable", "plugin new", "plugin test", "plugin verify", "plugin install",
+	"plugin rollback",
 }
 
 // synonyms has the subcommands that a word can stand for. The first that the verb has applies.
@@ -228,6 +230,9 @@ func correctArgs(name string, given []string) (_ string, args []string, option s
 	args = append(args, options...)
 	for i, arg := range args {
 		key, value, isOption := strings.Cut(arg, "=")
+		if strings.HasPrefix(key, partitioning.Prefix) { // only the plugin knows its names
+			continue
+		}
 		if meant := nearestWord(key, known); isOption && meant != "" && meant != key {
 			args[i] = meant + "=" + value
 			option = cmp.Or(option, meant)

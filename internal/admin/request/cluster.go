@@ -47,7 +47,8 @@ type (
 	ReloadPlugin struct {
 		Returns[Name]
 		Plugin
-		Broker int32
+		Broker        int32
+		AcceptReorder bool // a new configuration of a partitioner may move keys
 	}
 	// ListBridges asks for all bridges.
 	ListBridges struct {

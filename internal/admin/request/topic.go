@@ -1,12 +1,15 @@
 package request
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
@@ -67,7 +70,7 @@ type CreateTopic struct {
 	Given       []string        // the keys that the client has set; the server's defaults apply to the others
 	Stream      json.RawMessage // its configuration in JetStream's API; may be nil
 
-	written []string // the settings as the client has written them
+	written []string // the result of Abridged
 }
 
 // AlterTopic is a request to change a topic.
@@ -80,9 +83,11 @@ type AlterTopic struct {
 	AcceptReorder bool   // keys may move to other partitions
 	AcceptDelete  bool   // tier=off may delete the uploaded records
 	Settings      Settings
-	Stream        json.RawMessage // replaces its configuration in JetStream's API; nil: no change
+	// PartitionerSettings has new values by their names without the prefix. An empty value removes a setting.
+	PartitionerSettings map[string]string
+	Stream              json.RawMessage // replaces its configuration in JetStream's API; nil: no change
 
-	written []string // the changes as the client has written them
+	written []string // the result of Abridged
 }
 
 // Settings are changes of a topic or a group, in the order in which they apply.
@@ -103,9 +108,15 @@ func (all Settings) Apply(set func(key, value string) *errcode.Error) *errcode.E
 
 // ParseCreateTopic parses the settings of a new topic. Each is written as key=value.
 func ParseCreateTopic(name string, settings []string) (CreateTopic, *errcode.Error) {
-	r := CreateTopic{Name: name, Set: setting.Defaults(), written: settings}
+	r := CreateTopic{Name: name, Set: setting.Defaults(), written: Abridged(settings)}
 	if err := address.ValidTopic(name); err != nil {
 		return r, errcode.From(err, errcode.BadName)
+	}
+	settings, given := cutPartitionerSettings(settings)
+	var err *errcode.Error
+	r.Set.Partitioner, err = partitioning.New(given)
+	if err != nil {
+		return r, err
 	}
 	for _, text := range settings {
 		key, value, err := cutSetting(text)
@@ -137,7 +148,11 @@ func ParseCreateTopic(name string, settings []string) (CreateTopic, *errcode.Err
 
 // ParseAlterTopic parses changes of a topic. Each is written as key=value.
 func ParseAlterTopic(name string, settings []string) (AlterTopic, *errcode.Error) {
-	r := AlterTopic{Name: name, written: settings}
+	r := AlterTopic{Name: name, written: Abridged(settings)}
+	settings, r.PartitionerSettings = cutPartitionerSettings(settings)
+	if _, err := partitioning.New(r.PartitionerSettings); err != nil {
+		return r, err
+	}
 	for _, text := range settings {
 		key, value, err := cutSetting(text)
 		switch {
@@ -161,6 +176,38 @@ func ParseAlterTopic(name string, settings []string) (AlterTopic, *errcode.Error
 		}
 	}
 	return r, nil
+}
+
+// cutPartitionerSettings separates the settings for the partitioner from the other words key=value.
+func cutPartitionerSettings(all []string) (others []string, values map[string]string) {
+	values = make(map[string]string)
+	for _, text := range all {
+		key, value, hasValue := strings.Cut(text, "=")
+		if name, ok := strings.CutPrefix(key, partitioning.Prefix); ok && hasValue {
+			values[name] = value
+		} else {
+			others = append(others, text)
+		}
+	}
+	return others, values
+}
+
+// writtenBytesMax is the size of a partitioner's settings up to which the audit log has them in full.
+const writtenBytesMax = 1 << 10
+
+// Abridged returns settings as words for the audit log. The settings for the partitioner become one word with their size and
+// digest, if they are large or could not be typed.
+func Abridged(all []string) []string {
+	others, values := cutPartitionerSettings(all)
+	var words []string
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		words = append(words, partitioning.Prefix+name+"="+values[name])
+	}
+	text := strings.Join(words, " ")
+	if len(text) <= writtenBytesMax && CheckWords(words...) == nil {
+		return all
+	}
+	return append(others, fmt.Sprintf("%s*=(bytes=%d,sha256=%.8x)", partitioning.Prefix, len(text), sha256.Sum256([]byte(text))))
 }
 
 func partitionCount(value string) (int32, *errcode.Error) {

@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/trunkline-mq/trunkline/internal/admin/words"
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
@@ -123,12 +124,15 @@ func (t *Table) removeColumn(heading string) {
 // settings adds a row for each setting, in the order of the keys.
 func settings[V any](t *Table, all map[string]V) {
 	for _, key := range slices.Sorted(maps.Keys(all)) {
-		t.Row("  "+key, setting(key, fmt.Sprint(all[key])))
+		t.Row("  "+key, setting(key, partitioning.Describe(all[key])))
 	}
 }
 
 // setting formats the value of a setting for people.
 func setting(key, value string) string {
+	if strings.HasPrefix(key, partitioning.Prefix) { // only the plugin knows what the value means
+		return value
+	}
 	if value == "-1" {
 		return "-1 (no limit)"
 	}

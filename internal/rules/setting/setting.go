@@ -18,6 +18,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/topicsetting"
@@ -53,6 +54,8 @@ type Topic struct {
 	Compaction
 	Tier  Tier
 	Kafka Kafka
+	// Partitioner has the settings for the topic's partitioner. Set does not change them, because they belong to its plan.
+	Partitioner partitioning.Settings
 	// Restoring hides the topic from clients while a backup is written into it. Clients cannot set it.
 	Restoring bool
 	// Stream is not stored with the settings. The broker derives it from the configuration of the stream.
@@ -63,6 +66,9 @@ type Topic struct {
 
 // restoringKey stores Topic.Restoring. Earlier versions refuse the key, so they do not serve such a topic either.
 const restoringKey = "restoring"
+
+// PartitionerKey stores Topic.Partitioner. Earlier versions refuse this key too.
+const PartitionerKey = "partitioner_settings"
 
 // Defaults returns the settings of a topic without explicit ones.
 func Defaults() Topic {
@@ -118,7 +124,7 @@ var rules = []rule{
 
 // elsewhere lists the settings that are not part of Topic, because they are fixed when a topic is created or have their
 // own rules.
-var elsewhere = []string{"partitioner", "partitions", "storage"}
+var elsewhere = []string{"partitioner", topicsetting.PartitionerKeys, "partitions", "storage"}
 
 // Set changes one setting. A BAD_SETTING error lists the allowed values.
 func (t *Topic) Set(key, value string) *errcode.Error {
@@ -146,6 +152,12 @@ func (t *Topic) Set(key, value string) *errcode.Error {
 
 // Show is every setting as JSON shows it: sizes as numbers of bytes, times with units. Subjects are left out if there are none.
 func (t *Topic) Show() map[string]any {
+	shown := t.showRules()
+	t.Partitioner.AddTo(shown)
+	return shown
+}
+
+func (t *Topic) showRules() map[string]any {
 	shown := map[string]any{}
 	for _, r := range rules {
 		shown[r.key] = r.write(t)
@@ -172,14 +184,17 @@ func (t *Topic) Show() map[string]any {
 	return shown
 }
 
-// Text returns every setting in the form that Set accepts. Metadata stores this form.
+// Text returns every setting in the form that Parse accepts. Metadata stores this form.
 func (t *Topic) Text() map[string]string {
 	texts := map[string]string{}
-	for key, v := range t.Show() {
+	for key, v := range t.showRules() {
 		texts[key] = fmt.Sprint(v)
 	}
 	if t.Restoring {
 		texts[restoringKey] = "true"
+	}
+	if !t.Partitioner.IsEmpty() {
+		texts[PartitionerKey] = t.Partitioner.Stored()
 	}
 	// Earlier versions refuse these keys, and the default of min.insync depends on the replicas.
 	if t.Replicas <= 1 {
@@ -204,12 +219,17 @@ func Parse(texts map[string]string) (Topic, error) {
 			t.Restoring = true
 			continue
 		}
-		if key == "kafka" && parseKafka(&t, texts[key]) {
+		if key == PartitionerKey || key == "kafka" && parseKafka(&t, texts[key]) {
 			continue
 		}
 		if err := t.Set(key, texts[key]); err != nil {
 			return t, err
 		}
+	}
+	var err *errcode.Error
+	t.Partitioner, err = partitioning.Parse(texts[PartitionerKey])
+	if err != nil {
+		return t, err
 	}
 	return t, nil
 }

@@ -88,7 +88,7 @@ func TestDescribedDefaultsAreTheRealOnes(t *testing.T) {
 	set := Defaults()
 	for _, d := range topicsetting.All() {
 		switch d.Key {
-		case "partitions", "partitioner", "storage", "adopt": // what the topic is made of
+		case "partitions", "partitioner", topicsetting.PartitionerKeys, "storage", "adopt": // what the topic is made of
 			continue
 		case "replicas", "min.insync": // their defaults depend on the cluster
 			continue
@@ -100,7 +100,7 @@ func TestDescribedDefaultsAreTheRealOnes(t *testing.T) {
 	if set != Defaults() {
 		t.Errorf("%+v, not %+v", set, Defaults())
 	}
-	if described := len(topicsetting.All()); described != len(rules)+4 {
+	if described := len(topicsetting.All()); described != len(rules)+5 {
 		t.Errorf("%d settings are described, and %d are read", described, len(rules))
 	}
 }

@@ -82,9 +82,10 @@ func (s *streamSession) loadPositions(ctx context.Context, d *destination, to *t
 	}
 	d.aliases = s.bridge.aliases(s.records.self, d.state.Clusters)
 	info := s.stream.CachedInfo()
+	placement := bridging.Placement{Kind: to.plan.Kind, Partitions: to.plan.Partitions, Partitioner: to.partitioner, Reorders: to.plan.Reorders, Key: s.in.Key}
 	next := bridging.Import{
 		Stream:    info.Created.UnixNano(),
-		Placement: bridging.Placement{Kind: to.plan.Kind, Partitions: to.plan.Partitions, Partitioner: to.partitioner, Key: s.in.Key},
+		Placement: placement,
 		Floor:     max(info.State.FirstSeq, 1) - 1,
 		Unsure:    s.past.last,
 		Restored:  d.Restored,

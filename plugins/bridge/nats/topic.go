@@ -66,7 +66,7 @@ func openTopic(ctx context.Context, c *trunkline.Client, name string, config tru
 		return nil, permanentError{fmt.Errorf("%s is a live subject in the server's configuration", name)}
 	}
 	to := &target{bytesMax: c.Info().MaxPayload, singly: t.Plan.Kind == plan.KindCalled, appendTime: t.Settings["timestamps"] == "append"}
-	to.plan = plan.Plan{Version: t.Plan.Version, Kind: t.Plan.Kind, Partitions: t.Plan.Partitions}
+	to.plan = plan.Plan{Version: t.Plan.Version, Kind: t.Plan.Kind, Partitions: t.Plan.Partitions, Reorders: t.Plan.Reorders}
 	to.bucket = bucketPrefix(name, t.Settings["subjects"])
 	to.partitioner, _ = t.Settings["partitioner"].(string)
 	if text, ok := t.Settings["message.bytes"].(json.Number); ok {

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/plugins/internal/rpcerror"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -38,11 +39,11 @@ var _ partitioner.Assigner = (*Client)(nil)
 // affect others. An answer with a wrong length or a partition out of range is ErrBadAnswer. A call without keys does
 // not reach the plugin.
 func (c *Client) Assign(ctx context.Context, r partitioner.AssignRequest, to []partition.ID) error {
-	return c.AssignWithin(ctx, c.assign.timeout, r, to)
+	return c.AssignWith(ctx, c.assign.timeout, partitioning.Settings{}, r, to)
 }
 
-// AssignWithin is Assign with another time limit than that of the contract.
-func (c *Client) AssignWithin(ctx context.Context, limit time.Duration, r partitioner.AssignRequest, to []partition.ID) error {
+// AssignWith is Assign for a topic with settings, and with another time limit than that of the contract.
+func (c *Client) AssignWith(ctx context.Context, limit time.Duration, s partitioning.Settings, r partitioner.AssignRequest, to []partition.ID) error {
 	switch {
 	case len(to) != r.Keys.Len():
 		return fmt.Errorf("assign: room for %d answers to %d keys", len(to), r.Keys.Len())
@@ -53,14 +54,21 @@ func (c *Client) AssignWithin(ctx context.Context, limit time.Duration, r partit
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	resp, err := c.assign.ask(ctx, c.rpc, &partitionerpb.AssignRequest{
-		Topic: r.Topic, Partitions: r.Partitions, Keys: r.Keys.Blob, Lengths: r.Keys.Lengths,
+	var resp *partitionerpb.AssignResponse
+	err := c.withSettings(ctx, s, func() (_ string, err error) {
+		resp, err = c.assign.ask(ctx, c.rpc, &partitionerpb.AssignRequest{
+			Topic: r.Topic, Partitions: r.Partitions, Keys: r.Keys.Blob, Lengths: r.Keys.Lengths, SettingsId: s.ID(),
+		})
+		if err != nil {
+			return "", fromStatus(ctx, "assign", err)
+		}
+		return resp.GetSettingsId(), nil
 	})
 	switch {
 	case err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded): // whatever broke because of it
 		return fmt.Errorf("%w: assign: %w", ErrDeadline, ctx.Err())
 	case err != nil:
-		return fromStatus(ctx, "assign", err)
+		return err
 	}
 	if resp.GetLate() {
 		return fmt.Errorf("%w: assign: %w", ErrDeadline, context.DeadlineExceeded)

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	partitionerpb "github.com/trunkline-mq/trunkline/protocol/pluginpb/partitioner/v1"
@@ -70,11 +71,23 @@ func (c *Client) Describe(ctx context.Context) (partitioner.Description, error) 
 
 // Plan asks for a topic's plan. Whether this version can evaluate it is for the caller to find out.
 func (c *Client) Plan(ctx context.Context, r partitioner.PlanRequest) (partition.Plan, error) {
+	return c.PlanWith(ctx, partitioning.Settings{}, r)
+}
+
+// PlanWith is Plan for a topic with settings. It returns a *Refusal if the plugin refuses them or would ignore them.
+func (c *Client) PlanWith(ctx context.Context, s partitioning.Settings, r partitioner.PlanRequest) (partition.Plan, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.limit(c.timeout))
 	defer cancel()
-	resp, err := c.rpc.Plan(ctx, &partitionerpb.PlanRequest{Topic: r.Topic, Partitions: r.Partitions})
+	var resp *partitionerpb.PlanResponse
+	err := c.withSettings(ctx, s, func() (_ string, err error) {
+		resp, err = c.rpc.Plan(ctx, &partitionerpb.PlanRequest{Topic: r.Topic, Partitions: r.Partitions, SettingsId: s.ID()})
+		if err != nil {
+			return "", fromStatus(ctx, "plan", err)
+		}
+		return resp.GetSettingsId(), nil
+	})
 	if err != nil {
-		return partition.Plan{}, fromStatus(ctx, "plan", err)
+		return partition.Plan{}, err
 	}
 	if resp.GetKind() == "" || len(resp.GetKind()) > textBytesMax {
 		return partition.Plan{}, fmt.Errorf("%w: plan of kind %.80q", ErrBadAnswer, resp.GetKind())

@@ -18,13 +18,21 @@ var contract = rpcerror.Contract{Domain: "trunkline.partitioner", Sentinels: []r
 
 var failures = rpcerror.Failures{Kind: "partitioner", Deadline: ErrDeadline, Unavailable: ErrUnavailable, Other: ErrPlugin}
 
+// Refusal is a partitioner.ErrRefused with the plugin's reason.
+type Refusal struct{ Reason string }
+
+func (r *Refusal) Error() string { return fmt.Sprintf("%v (%s)", partitioner.ErrRefused, r.Reason) }
+
+// Unwrap returns partitioner.ErrRefused.
+func (*Refusal) Unwrap() error { return partitioner.ErrRefused }
+
 func toStatus(err error) error { return contract.Encode(err, rpcerror.Bounded(err.Error())) }
 
 // fromStatus gives an error its identity back. ctx is that of the call.
 func fromStatus(ctx context.Context, call string, err error) error {
 	st := status.Convert(err)
 	if sentinel := contract.Decode(st); sentinel != nil {
-		return fmt.Errorf("%w (%s)", sentinel, strings.TrimPrefix(rpcerror.Bounded(st.Message()), sentinel.Error()+": "))
+		return &Refusal{strings.TrimPrefix(rpcerror.Bounded(st.Message()), sentinel.Error()+": ")}
 	}
 	return failures.Classify(ctx, call, st)
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/trunkline-mq/trunkline/internal/system/iolock"
 	"github.com/trunkline-mq/trunkline/plugins/internal/rpcerror"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -23,7 +24,9 @@ func Register(s grpc.ServiceRegistrar, impl partitioner.Partitioner) {
 
 type service struct {
 	partitionerpb.UnimplementedPartitionerServer
-	impl partitioner.Partitioner
+	impl        partitioner.Partitioner
+	configured  cache
+	configuring iolock.Mutex
 }
 
 func (s *service) Describe(ctx context.Context, _ *partitionerpb.DescribeRequest) (*partitionerpb.DescribeResponse, error) {
@@ -35,20 +38,20 @@ func (s *service) Describe(ctx context.Context, _ *partitionerpb.DescribeRequest
 }
 
 func (s *service) Plan(ctx context.Context, r *partitionerpb.PlanRequest) (*partitionerpb.PlanResponse, error) {
-	p, err := s.impl.Plan(ctx, partitioner.PlanRequest{Topic: r.GetTopic(), Partitions: r.GetPartitions()})
+	impl := s.partitionerFor(r.GetSettingsId())
+	if impl == nil {
+		return &partitionerpb.PlanResponse{}, nil
+	}
+	p, err := impl.Plan(ctx, partitioner.PlanRequest{Topic: r.GetTopic(), Partitions: r.GetPartitions()})
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	return &partitionerpb.PlanResponse{Kind: p.Kind, Partitions: p.Partitions}, nil
+	return &partitionerpb.PlanResponse{Kind: p.Kind, Partitions: p.Partitions, SettingsId: r.GetSettingsId()}, nil
 }
 
 // Assign answers request after request. The implementation may be called by many streams at once, but by one of them
 // for one write at a time.
 func (s *service) Assign(stream grpc.BidiStreamingServer[partitionerpb.AssignRequest, partitionerpb.AssignResponse]) error {
-	impl, ok := s.impl.(partitioner.Assigner)
-	if !ok {
-		return status.Error(codes.Unimplemented, "this partitioner states its plans and is not called")
-	}
 	var to []partition.ID
 	resp := &partitionerpb.AssignResponse{} // Send does not keep it
 	for {
@@ -59,17 +62,30 @@ func (s *service) Assign(stream grpc.BidiStreamingServer[partitionerpb.AssignReq
 		if err != nil {
 			return err
 		}
-		resp.Id, resp.Partitions, resp.Error, resp.Late = req.GetId(), resp.Partitions[:0], "", false
-		if to, err = assignTo(stream.Context(), impl, req, to); err != nil {
-			resp.Error, resp.Late = rpcerror.Bounded(err.Error()), errors.Is(err, context.DeadlineExceeded)
-		} else {
-			for _, p := range to {
-				resp.Partitions = append(resp.Partitions, uint32(p))
-			}
+		*resp = partitionerpb.AssignResponse{Id: req.GetId(), Partitions: resp.Partitions[:0]}
+		switch impl := s.partitionerFor(req.GetSettingsId()).(type) {
+		case nil: // the response asks for the settings
+		case partitioner.Assigner:
+			resp.SettingsId = req.GetSettingsId()
+			to, err = assignTo(stream.Context(), impl, req, to)
+			setOutcome(resp, to, err)
+		default:
+			return status.Error(codes.Unimplemented, "this partitioner states its plans and is not called")
 		}
 		if err := stream.Send(resp); err != nil {
 			return err
 		}
+	}
+}
+
+func setOutcome(resp *partitionerpb.AssignResponse, to []partition.ID, err error) {
+	if err != nil {
+		resp.Error = rpcerror.Bounded(err.Error())
+		resp.Late = errors.Is(err, context.DeadlineExceeded)
+		return
+	}
+	for _, p := range to {
+		resp.Partitions = append(resp.Partitions, uint32(p))
 	}
 }
 

@@ -2,14 +2,17 @@
 // directly, through gRPC, and as a process.
 //
 // The strategy may be anything. The core must be able to evaluate the plan, or for plans of KindCalled the answers must
-// depend only on the key. The distribution of records is not tested.
+// depend only on the key. The distribution of records is not tested. A partitioner may refuse some topics, but must
+// accept one of those that the tests try.
 package partitionertest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -48,22 +51,34 @@ func Run(t TB, open Open) {
 	}
 }
 
-// Cases returns the suite: each case opens a partitioner of its own.
-func Cases() []Case {
-	one := func(test func(TB, partitioner.Partitioner)) func(TB, Open) {
-		return func(t TB, open Open) { test(t, open(t)) }
+// Topic is the topic for which the tests ask.
+type Topic struct {
+	Name     string            // empty: orders
+	Settings map[string]string // without the prefix "partitioner."
+}
+
+// Cases returns the suite for a topic without settings: each case opens a partitioner of its own.
+func Cases() []Case { return CasesFor(Topic{}) }
+
+// CasesFor returns the suite for a topic.
+func CasesFor(topic Topic) []Case {
+	topic.Name = cmp.Or(topic.Name, "orders")
+	one := func(test func(TB, subject)) func(TB, Open) {
+		return func(t TB, open Open) { test(t, newSubject(t, open(t), topic)) }
 	}
 	return []Case{
-		{"describes itself", one(testDescribe)},
+		{"describes itself", func(t TB, open Open) { testDescribe(t, open(t)) }},
 		{"plans fit their topic and can be evaluated", one(testPlan)},
 		{"plans are the same each time", one(testDeterminism)},
 		{"impossible numbers of partitions are refused", one(testRefused)},
 		{"called plans have an answer for every key", one(testAssign)},
 		{"answers do not depend on what is asked along", one(testAssignAlone)},
 		{"answers are the same each time", one(testAssignAgain)},
-		{"answers are the same after a restart", testRestart},
+		{"answers are the same after a restart", func(t TB, open Open) { testRestart(t, open, topic) }},
 		{"an ended context is respected", one(testContext)},
 		{"calls may run concurrently", one(testConcurrent)},
+		{"unknown settings are refused", func(t TB, open Open) { testUnknownSetting(t, open(t), topic) }},
+		{"settings affect only their topic", func(t TB, open Open) { testSeparateSettings(t, open(t), topic) }},
 	}
 }
 
@@ -74,9 +89,9 @@ func testDescribe(t TB, p partitioner.Partitioner) {
 	}
 }
 
-func testPlan(t TB, p partitioner.Partitioner) {
-	for _, count := range []int32{1, 2, 12, partition.CountMax} {
-		plan, err := p.Plan(t.Context(), partitioner.PlanRequest{Topic: "orders", Partitions: count})
+func testPlan(t TB, p subject) {
+	for _, count := range p.counts {
+		plan, err := p.plan(t.Context(), count)
 		if err != nil || plan.Partitions != count || plan.Version != 0 {
 			t.Fatalf("a plan for %d partitions must have that number and no version; got %+v, %v", count, plan, err)
 		}
@@ -95,43 +110,24 @@ func testPlan(t TB, p partitioner.Partitioner) {
 	}
 }
 
-func testDeterminism(t TB, p partitioner.Partitioner) {
-	r := partitioner.PlanRequest{Topic: "orders", Partitions: 7}
-	one, err := p.Plan(t.Context(), r)
-	if err != nil {
-		t.Fatalf("%v", err)
-	}
-	two, err := p.Plan(t.Context(), r)
-	if err != nil || one != two {
-		t.Fatalf("the same request must get the same plan; got %+v, then %+v, %v", one, two, err)
+func testDeterminism(t TB, p subject) {
+	for _, count := range triedCounts {
+		one, first := p.plan(t.Context(), count)
+		two, second := p.plan(t.Context(), count)
+		if one != two || (first == nil) != slices.Contains(p.counts, count) || (first == nil) != (second == nil) {
+			t.Fatalf("the same request must get the same plan or refusal; got %+v, %v, then %+v, %v", one, first, two, second)
+		}
 	}
 }
 
-func testRefused(t TB, p partitioner.Partitioner) {
+func testRefused(t TB, p subject) {
 	for _, count := range []int32{-1, 0, partition.CountMax + 1} {
-		if _, err := p.Plan(t.Context(), partitioner.PlanRequest{Topic: "orders", Partitions: count}); !errors.Is(err, partitioner.ErrRefused) {
+		if _, err := p.plan(t.Context(), count); !errors.Is(err, partitioner.ErrRefused) {
 			t.Errorf("a plan for %d partitions must be refused, because a topic has 1 to %d; the error is %v. Return partitioner.ErrRefused, "+
 				"or over gRPC a status with a google.rpc.ErrorInfo of domain trunkline.partitioner and reason REFUSED", count, partition.CountMax, err)
 			return
 		}
 	}
-}
-
-// called returns p as an Assigner, nil where its plans are evaluated by the core.
-func called(t TB, p partitioner.Partitioner) partitioner.Assigner {
-	t.Helper()
-	plan, err := p.Plan(t.Context(), partitioner.PlanRequest{Topic: "orders", Partitions: 7})
-	if err != nil {
-		t.Fatalf("%v", err)
-	}
-	if plan.Kind != partition.KindCalled {
-		return nil
-	}
-	a, ok := p.(partitioner.Assigner)
-	if !ok {
-		t.Fatalf("its plans are called, and it answers no calls")
-	}
-	return a
 }
 
 const (
@@ -171,19 +167,19 @@ func manyKeys(n int) *partition.Keys {
 	return &keys
 }
 
-func testAssign(t TB, p partitioner.Partitioner) {
-	a := called(t, p)
-	if a == nil {
-		return
-	}
-	for _, count := range []int32{1, 7, partition.CountMax} {
+func testAssign(t TB, p subject) {
+	for _, count := range p.counts {
+		a := p.assigner(t, count)
+		if a == nil {
+			continue
+		}
 		for _, n := range []int{0, 1, keysMax} {
 			keys := manyKeys(n)
 			to := make([]partition.ID, n)
 			for i := range to {
 				to[i] = partition.None
 			}
-			if err := assign(t.Context(), a, partitioner.AssignRequest{Topic: "orders", Partitions: count, Keys: keys}, to); err != nil {
+			if err := assign(t.Context(), a, p.request(count, keys), to); err != nil {
 				t.Fatalf("%d keys for %d partitions: %v", n, count, err)
 			}
 			for i, key := range keys.All() {
@@ -195,14 +191,14 @@ func testAssign(t TB, p partitioner.Partitioner) {
 	}
 }
 
-func testAssignAlone(t TB, p partitioner.Partitioner) {
-	a := called(t, p)
+func testAssignAlone(t TB, p subject) {
+	a := p.assigner(t, p.counts[0])
 	if a == nil {
 		return
 	}
 	keys := manyKeys(100)
 	together := make([]partition.ID, keys.Len())
-	if err := assign(t.Context(), a, partitioner.AssignRequest{Topic: "orders", Partitions: 7, Keys: keys}, together); err != nil {
+	if err := assign(t.Context(), a, p.request(p.counts[0], keys), together); err != nil {
 		t.Fatalf("%v", err)
 	}
 	calls, ctx := errgroup.WithContext(t.Context()) // only the first failure is reported
@@ -212,7 +208,7 @@ func testAssignAlone(t TB, p partitioner.Partitioner) {
 			var alone partition.Keys
 			alone.Append(key)
 			to := []partition.ID{partition.None}
-			if err := assign(ctx, a, partitioner.AssignRequest{Topic: "orders", Partitions: 7, Keys: &alone}, to); err != nil {
+			if err := assign(ctx, a, p.request(p.counts[0], &alone), to); err != nil {
 				return fmt.Errorf("key %q alone: %w", key, err)
 			}
 			if to[0] != together[i] {
@@ -226,71 +222,77 @@ func testAssignAlone(t TB, p partitioner.Partitioner) {
 	}
 }
 
-// ask asks for the partitions of many keys.
-func ask(t TB, a partitioner.Assigner) []partition.ID {
-	t.Helper()
-	keys := manyKeys(100)
-	to := make([]partition.ID, keys.Len())
-	if err := assign(t.Context(), a, partitioner.AssignRequest{Topic: "orders", Partitions: 7, Keys: keys}, to); err != nil {
-		t.Fatalf("assign: %v", err)
-	}
-	return to
-}
-
-func testAssignAgain(t TB, p partitioner.Partitioner) {
-	a := called(t, p)
-	if a == nil {
-		return
-	}
-	first := ask(t, a)
+func testAssignAgain(t TB, p subject) {
+	first := p.answers(t)
 	for range 20 {
-		if again := ask(t, a); !slices.Equal(first, again) {
+		if again := p.answers(t); !slices.Equal(first, again) {
 			t.Fatalf("the same keys go to %v, and then to %v", first, again)
 		}
 	}
 }
 
-func testRestart(t TB, open Open) {
-	one, two := open(t), open(t)
-	before, after := called(t, one), called(t, two)
-	if before == nil || after == nil {
-		return
-	}
-	if first, then := ask(t, before), ask(t, after); !slices.Equal(first, then) {
+func testRestart(t TB, open Open, topic Topic) {
+	before, after := newSubject(t, open(t), topic), newSubject(t, open(t), topic)
+	if first, then := before.answers(t), after.answers(t); !slices.Equal(first, then) {
 		t.Errorf("the same keys go to %v, and by another process to %v; a hash with a random seed, such as Python's hash(), does that", first, then)
 	}
 }
 
-func testContext(t TB, p partitioner.Partitioner) {
+func testContext(t TB, p subject) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := p.Plan(ctx, partitioner.PlanRequest{Topic: "orders", Partitions: 1}); !errors.Is(err, context.Canceled) {
+	if _, err := p.plan(ctx, p.counts[0]); !errors.Is(err, context.Canceled) {
 		t.Errorf("Plan must return the error of an ended context; got %v", err)
 	}
 	if _, err := p.Describe(ctx); !errors.Is(err, context.Canceled) {
 		t.Errorf("Describe must return the error of an ended context; got %v", err)
 	}
-	if a, ok := p.(partitioner.Assigner); ok {
-		one := manyKeys(1)
-		err := a.Assign(ctx, partitioner.AssignRequest{Topic: "orders", Partitions: 1, Keys: one}, make([]partition.ID, 1))
+	if a, ok := p.Partitioner.(partitioner.Assigner); ok {
+		err := a.Assign(ctx, p.request(p.counts[0], manyKeys(1)), make([]partition.ID, 1))
 		if !errors.Is(err, context.Canceled) {
 			t.Errorf("Assign must return the error of an ended context; got %v", err)
 		}
 	}
 }
 
-func testConcurrent(t TB, p partitioner.Partitioner) {
+func testConcurrent(t TB, p subject) {
 	var wg sync.WaitGroup
-	for i := range int32(8) {
+	for i := range 8 {
+		count := p.counts[i%len(p.counts)]
 		wg.Go(func() {
 			for range 20 {
-				plan, err := p.Plan(t.Context(), partitioner.PlanRequest{Topic: "orders", Partitions: i + 1})
-				if err != nil || plan.Partitions != i+1 {
-					t.Errorf("plan for %d partitions: %+v, %v", i+1, plan, err)
+				plan, err := p.plan(t.Context(), count)
+				if err != nil || plan.Partitions != count {
+					t.Errorf("plan for %d partitions: %+v, %v", count, plan, err)
 					return
 				}
 			}
 		})
 	}
 	wg.Wait()
+}
+
+func testUnknownSetting(t TB, p partitioner.Partitioner, topic Topic) {
+	c, ok := p.(partitioner.Configurable)
+	if !ok {
+		return
+	}
+	settings := map[string]string{"no-such-setting": "no such value"}
+	maps.Copy(settings, topic.Settings)
+	if _, err := c.WithSettings(t.Context(), settings); err == nil {
+		t.Errorf("the setting no-such-setting must be refused, so that a misspelt name is noticed")
+	}
+}
+
+func testSeparateSettings(t TB, p partitioner.Partitioner, topic Topic) {
+	plain := subject{Partitioner: p, topic: topic.Name}
+	plain.counts, _ = plain.acceptedCounts(t)
+	if len(plain.counts) == 0 { // it needs settings
+		return
+	}
+	before := plain.answers(t)
+	newSubject(t, p, topic).answers(t)
+	if after := plain.answers(t); !slices.Equal(before, after) {
+		t.Errorf("the keys of a topic without settings go to %v, and to %v after another topic has given settings", before, after)
+	}
 }

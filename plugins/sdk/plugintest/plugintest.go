@@ -42,6 +42,8 @@ type Options struct {
 	Config func(dir, unique string) []byte
 	// Credentials are valid for an auth plugin. Without a secret, no successful login is tested.
 	Credentials auth.Credentials
+	// Topic has the name and the settings with which a partitioner is tested.
+	Topic partitionertest.Topic
 	// Match selects the cases whose names contain it, in addition to the first. Empty: all.
 	Match string
 	// Logger receives the plugin's log. Nil: it is discarded.
@@ -124,7 +126,7 @@ func (b *bench) cases() ([]testCase, error) {
 	}
 	switch b.o.Kind {
 	case sdk.KindPartitioner:
-		for _, c := range partitionertest.Cases() {
+		for _, c := range partitionertest.CasesFor(b.o.Topic) {
 			all = append(all, testCase{name: c.Name, test: func(t *tester) {
 				c.Run(t, func(partitionertest.TB) partitioner.Partitioner { return b.partitioner(t) })
 			}})

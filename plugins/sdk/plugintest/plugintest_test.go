@@ -73,7 +73,7 @@ func TestSeededDefectsAreFoundByName(t *testing.T) {
 		{sdk.KindPartitioner, "serves every number", "impossible numbers of partitions are refused", "must be refused"},
 		{sdk.KindPartitioner, "plan of its own kind", "plans fit their topic and can be evaluated", `"mine"`},
 		{sdk.KindPartitioner, "another plan each time", "plans are the same each time", ""},
-		{sdk.KindPartitioner, "out of range", "called plans have an answer for every key", "partition 1 of 1"},
+		{sdk.KindPartitioner, "out of range", "called plans have an answer for every key", "partition 7 of 7"},
 		{sdk.KindPartitioner, "by the call", "answers are the same each time", ""},
 		{sdk.KindPartitioner, "by the company", "answers do not depend on what is asked along", ""},
 		{sdk.KindPartitioner, "by the process", "answers are the same after a restart", ""},

@@ -9,6 +9,9 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
+// describedBytesMax leaves room for the state of a topic within one value of the metadata store.
+const describedBytesMax = 400 << 10
+
 // admit returns an error if a topic cannot have this name and these settings. stream is that of catalog.Topic. need is
 // Levels.Prepare before they are stored, and otherwise Levels.Check.
 func admit(name string, set *setting.Topic, stream json.RawMessage, need func(feature string) *errcode.Error) *errcode.Error {
@@ -18,6 +21,12 @@ func admit(name string, set *setting.Topic, stream json.RawMessage, need func(fe
 			"use max_msgs_per_subject for a stream, and TOPIC ALTER for a compacted topic")
 	case set.Tier.IsOn && checkTierable(name, stream) != nil:
 		return checkTierable(name, stream)
+	case !set.Partitioner.IsEmpty() && len(set.Partitioner.Stored())+len(set.Subjects)+len(stream) > describedBytesMax:
+		return errcode.New(errcode.BadSetting,
+			"the partitioner's settings, the subjects and the stream configuration would need more than 400 KiB in the metadata store",
+			"shorten one of them")
+	case !set.Partitioner.IsEmpty():
+		return need("a topic with settings for its partitioner")
 	case setting.SubjectsNeedLevel11(set.Subjects):
 		return need("a topic with more than 100 subjects or 3000 bytes of subjects")
 	}

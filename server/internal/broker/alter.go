@@ -17,20 +17,16 @@ import (
 
 // Alteration describes a change of a topic.
 type Alteration struct {
-	// Settings changes the settings in place, or returns why it cannot. nil: no change.
-	Settings    func(s *setting.Topic) *errcode.Error
-	Partitioner string         // empty: no change
-	Partitions  int32          // 0: no change
-	Chosen      ChosenReplicas // of the new partitions
-	// StrandsKeys also lets the keys of a compacted topic move, although their earlier records then stay for ever.
-	StrandsKeys bool
-	// AcceptReorder allows keys to move to other partitions, where their new records are not ordered with earlier ones.
-	AcceptReorder bool
-	AcceptDelete  bool            // tier=off may delete the uploaded records
-	Stream        json.RawMessage // replaces that of catalog.Topic; nil: no change
-	DryRun        bool            // the change is only checked
-	Given         []string        // the keys of the settings that the client has named
-	User          string          // the reference of the user that makes the change; empty: none
+	// Settings changes the settings in place, except for those of the partitioner, or returns why it cannot. nil: no change.
+	Settings func(s *setting.Topic) *errcode.Error
+	Repartitioning
+	Partitions   int32           // 0: no change
+	Chosen       ChosenReplicas  // of the new partitions
+	AcceptDelete bool            // tier=off may delete the uploaded records
+	Stream       json.RawMessage // replaces that of catalog.Topic; nil: no change
+	DryRun       bool            // the change is only checked
+	Given        []string        // the keys of the settings that the client has named
+	User         string          // the reference of the user that makes the change; empty: none
 
 	flows        func(*catalog.Topic) ([]bridging.Flow, error) // see StoreFlow and StoreSources; nil: no change
 	transactions bool                                          // see UseTransactions; nothing else changes
@@ -85,7 +81,7 @@ func (b *Broker) alter(ctx context.Context, lookup func([]byte) *Topic, name str
 		b.peers.awaitApplied(ctx, name)
 		b.report(event)
 	}
-	if err == nil && !a.DryRun && (a.Settings != nil || a.Partitions > 0) { // publishers wait for other changes
+	if err == nil && a.mayChangeSettings() { // publishers wait for other changes
 		b.tiering.DescribeNow(ctx, name)
 	}
 	return err
@@ -118,11 +114,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if err := cmp.Or(a.checkMirror(t, &set), b.tiering.CheckChange(t.served(), &set, a.tierChange())); err != nil {
 		return err
 	}
-	need := b.levels.Prepare
-	if a.DryRun {
-		need = b.levels.Check
-	}
-	if err := admit(name, &set, stream, need); err != nil {
+	if err := a.admit(name, &set, stream, b.levels.Check); err != nil {
 		return err
 	}
 	set.Stream = setting.ParseStream(stream)
@@ -145,6 +137,9 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	}
 	if t.Meta.Grow != nil && next.Plan != t.Meta.Plan {
 		return errcode.New(errcode.MetadataUnavailable, fmt.Sprintf("broker %d is adding partitions to topic %s", t.Meta.Creator.Broker, name), "try again")
+	}
+	if err := a.admit(name, &set, stream, b.levels.Prepare); err != nil {
+		return err
 	}
 	tier, err := b.tiering.NextTier(ctx, &t.Meta, set.Tier.IsOn, next.Partitions)
 	if err != nil {
@@ -185,9 +180,22 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	return err
 }
 
+// admit works like the function of that name, and also covers a new configuration of the partitioner.
+func (a *Alteration) admit(name string, set *setting.Topic, stream json.RawMessage, need func(feature string) *errcode.Error) *errcode.Error {
+	if fault := admit(name, set, stream, need); fault != nil || a.config == nil {
+		return fault
+	}
+	return need("a change of a partitioner's configuration")
+}
+
+// mayChangeSettings reports whether the alteration may change a topic setting.
+func (a *Alteration) mayChangeSettings() bool {
+	return !a.DryRun && (a.Settings != nil || a.Partitions > 0 || a.Partitioner != "" || a.PartitionerSettings != nil)
+}
+
 // mayChangeConfig reports whether the alteration may change what clients have configured.
 func (a *Alteration) mayChangeConfig() bool {
-	return !a.DryRun && (a.Settings != nil || a.Partitions > 0 || a.Partitioner != "" || a.Stream != nil)
+	return a.mayChangeSettings() || !a.DryRun && a.Stream != nil
 }
 
 // nextStream returns the configuration of the topic's stream after the alteration.
@@ -201,6 +209,11 @@ func (a *Alteration) nextStream(t *Topic) json.RawMessage {
 // nextSettings returns the topic's settings after the alteration a.
 func (b *Broker) nextSettings(ctx context.Context, store metadata.Store, t *Topic, a Alteration) (setting.Topic, error) {
 	set := t.Set
+	forPartitioner, fault := a.nextPartitionerSettings(t)
+	if fault != nil {
+		return set, fault
+	}
+	set.Partitioner = forPartitioner
 	if a.Settings == nil {
 		return set, nil
 	}
@@ -208,6 +221,7 @@ func (b *Broker) nextSettings(ctx context.Context, store metadata.Store, t *Topi
 		return set, err
 	}
 	set.Stream = setting.ParseStream(a.nextStream(t)) // a.Settings may have replaced all settings
+	set.Partitioner = forPartitioner
 	set.ReadOnly = t.Set.ReadOnly
 	d, err := b.plugins.describeStore(ctx, t.Meta.Store())
 	if err != nil {
@@ -269,7 +283,7 @@ func (b *Broker) refenceLocked(t *Topic) error {
 }
 
 // catchUpLocked applies changes in meta that t does not have yet, for example after a change with an unknown outcome.
-// It also completes an interrupted addition of partitions. It returns the new version of the topic.
+// It also completes or undoes an interrupted addition of partitions. It returns the new version of the topic.
 func (b *Broker) catchUpLocked(ctx context.Context, store metadata.Store, t *Topic, meta catalog.Topic) (*Topic, error) {
 	if meta.Version != t.Meta.Version {
 		set, fault := setting.Parse(meta.Settings)
@@ -287,5 +301,9 @@ func (b *Broker) catchUpLocked(ctx context.Context, store metadata.Store, t *Top
 	if meta.Grow == nil || !b.peers.mayFinish(&meta) {
 		return t, nil
 	}
-	return b.finishGrowthLocked(ctx, store, t, meta)
+	if meta.Grow.Reorders != meta.Plan.Reorders { // the partitioner's settings for the new plan were lost with the request
+		err := b.shrinkLocked(ctx, store, t, meta.Grow.Partitions)
+		return t.Current(), err
+	}
+	return b.finishGrowthLocked(ctx, store, t, meta, t.Set)
 }

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/rules/group"
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
+	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
@@ -47,6 +49,42 @@ func TestAlterTopicAppliesOnlyAcceptedChanges(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestAlterTopicChangesThePartitionersSettingsOfRecordsOnlyWithConsent(t *testing.T) {
+	compact := changing("cleanup=compact")
+	for name, row := range map[string]struct {
+		change  Alteration
+		prepare step
+		want    errcode.Code
+	}{
+		"no records":                {Alteration{}, trimAll, ""},
+		"records":                   {Alteration{}, unchanged, errcode.BadSetting},
+		"consent":                   {Alteration{AcceptReorder: true}, unchanged, ""},
+		"with more partitions":      {Alteration{AcceptReorder: true, Partitions: 3}, unchanged, ""},
+		"compacted":                 {Alteration{AcceptReorder: true, Settings: compact}, unchanged, errcode.BadSetting},
+		"compacted without records": {Alteration{Settings: compact}, trimAll, ""},
+		"partly upgraded cluster":   {Alteration{AcceptReorder: true}, unchanged, errcode.NotSupported},
+	} {
+		runRow(t, name, func(f *fixture) {
+			if row.want == errcode.NotSupported {
+				joinCluster(f)
+			}
+			f.create("")
+			row.prepare(f)
+			next, _ := partitioning.New(map[string]string{"a": "1"})
+			row.change.PartitionerSettings = replaceWith(next)
+			f.wantCode(f.AlterTopic(f.Context(), "t", row.change), row.want)
+			equal(f, "is served", f.topic().Set.Partitioner.ID() == next.ID(), row.want == "")
+			equal(f, "is stored", f.stored().Settings[setting.PartitionerKey] == next.Stored(), row.want == "")
+			equal(f, "is counted", f.stored().Plan.Reorders == 1, row.want == "")
+		})
+	}
+}
+
+func trimAll(f *fixture) {
+	_, err := Trim(f.Context(), f.part(0), 3)
+	f.must(err)
 }
 
 func TestAlterTopicKeepsStoredStateAndReachesOpenLogs(t *testing.T) {
@@ -113,8 +151,7 @@ func TestAlterTopicMovesNoKeysOfCompactedRecords(t *testing.T) {
 		runRow(t, name, func(f *fixture) {
 			f.create("")
 			if row.isEmpty {
-				_, err := Trim(f.Context(), f.part(0), 3)
-				f.must(err)
+				trimAll(f)
 			}
 			row.change.AcceptReorder = true
 			f.wantCode(f.AlterTopic(f.Context(), "t", row.change), row.want)

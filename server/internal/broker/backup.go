@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"strconv"
 	"time"
 
@@ -112,6 +113,9 @@ const (
 	sampleKeys     = 64
 	sampleKeyBytes = 256
 )
+
+// inventedKey matches the keys that samplePlacement invents.
+var inventedKey = regexp.MustCompile(`^\d\d?-key$`)
 
 // samplePlacement returns the answers of a called partitioner for some keys, or nil if it does not answer.
 func (bk *Backups) samplePlacement(ctx context.Context, t *Topic) (sample []backup.PlacedKey) {

@@ -37,10 +37,12 @@ func (h *calledHost) Metadata(ctx context.Context) (metadata.Store, error) {
 	return h.metadata.connect(ctx)
 }
 
-func (h *calledHost) Partitioner(name string) (keyplacement.Plugin, bool) {
-	p, fault := h.pool.Partitioner(name)
+func (h *calledHost) Partitioner(id pluginpool.ConfigID) (keyplacement.Plugin, bool) {
+	p, fault := h.pool.Partitioner(id)
 	return p, fault == nil
 }
+
+func (h *calledHost) Use(ids []pluginpool.ConfigID) { h.pool.Use(ids) }
 
 func (h *calledHost) Others() map[int32]int64 {
 	others := make(map[int32]int64)

@@ -32,6 +32,8 @@ var (
 	callRecent = call.New[topicArgs, [][]byte](call.Broker, "recent")
 	// callStart starts a plugin unless it runs. Only a store has a result.
 	callStart = call.New[pluginArgs, *storage.Description](call.Broker, "start")
+	// callPlan asks whether the broker's partitioner accepts a topic with settings, or with a new configuration.
+	callPlan = call.New[planArgs, call.NoResult](call.Broker, "plan")
 	// callRestores does nothing. Brokers of release 0.7.0 send it before a restore.
 	callRestores = call.New[call.NoArgs, call.NoResult](call.Broker, "restores")
 	// callCleaning returns the state of the cleaner in the broker's replicas of a topic.
@@ -89,7 +91,8 @@ type ownerArgs struct {
 }
 
 type pluginArgs struct {
-	Plugin request.Plugin `json:"plugin,omitzero"`
+	Plugin        request.Plugin `json:"plugin,omitzero"`
+	AcceptReorder bool           `json:"accept_reorder,omitempty"` // only for callReload
 }
 
 type keysArgs struct {
@@ -122,6 +125,9 @@ func (b *Broker) registerCalls() {
 		}),
 		callStart.Handler(func(ctx context.Context, a pluginArgs) (*storage.Description, error) {
 			return b.plugins.start(ctx, a.Plugin)
+		}),
+		callPlan.Handler(func(ctx context.Context, a planArgs) (call.NoResult, error) {
+			return nil, b.plugins.tryPlan(ctx, a)
 		}),
 		callRestores.Handler(func(context.Context, call.NoArgs) (call.NoResult, error) {
 			return nil, nil
@@ -175,7 +181,7 @@ func (b *Broker) registerCalls() {
 			return b.plugins.listOwn(), nil
 		}),
 		callReload.Handler(func(ctx context.Context, a pluginArgs) (call.NoResult, error) {
-			return nil, b.plugins.Reload(ctx, b.ID(), a.Plugin)
+			return nil, b.plugins.Reload(ctx, request.ReloadPlugin{Plugin: a.Plugin, Broker: b.ID(), AcceptReorder: a.AcceptReorder})
 		}),
 	)
 }

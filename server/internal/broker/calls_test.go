@@ -18,7 +18,9 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callReserved, topicArgs{"t"}, `{"name":"reserved","topic":"t"}`)
 	calltest.Command(t, callFlag, flagArgs{TopicID: "t"}, `{"name":"flag_transactions","topic":"","topic_id":"t"}`)
 	calltest.Command(t, callRecent, topicArgs{"t"}, `{"name":"recent","topic":"t"}`)
-	calltest.Command(t, callStart, pluginArgs{request.Plugin{Kind: "k", Name: "n"}}, `{"name":"start","topic":"","plugin":{"Kind":"k","Name":"n"}}`)
+	calltest.Command(t, callStart, pluginArgs{Plugin: request.Plugin{Kind: "k", Name: "n"}}, `{"name":"start","topic":"","plugin":{"Kind":"k","Name":"n"}}`)
+	calltest.Command(t, callPlan, planArgs{Partitioner: "p", Digest: "d", Topic: "t", Partitions: 2, Settings: "s", IsNew: true},
+		`{"name":"plan","topic":"t","partitioner":"p","digest":"d","partitions":2,"settings":"s","new":true}`)
 	calltest.Command(t, callRestores, call.NoArgs{}, `{"name":"restores","topic":""}`)
 	calltest.Command(t, callCleaning, topicArgs{"t"}, `{"name":"cleaning","topic":"t"}`)
 	calltest.Command(t, callTierStatus, topicArgs{"t"}, `{"name":"tier_status","topic":"t"}`)
@@ -38,7 +40,7 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callUsage, call.NoArgs{}, `{"name":"usage","topic":""}`)
 	calltest.Command(t, callKeys, keysArgs{}, `{"name":"keys","topic":"","keys":{"id":"","topic":"","partitioner":"","partitions":0,"since":0}}`)
 	calltest.Command(t, callPlugins, call.NoArgs{}, `{"name":"plugins","topic":""}`)
-	calltest.Command(t, callReload, pluginArgs{request.Plugin{Kind: "k", Name: "n"}}, `{"name":"reload","topic":"","plugin":{"Kind":"k","Name":"n"}}`)
+	calltest.Command(t, callReload, pluginArgs{Plugin: request.Plugin{Kind: "k", Name: "n"}}, `{"name":"reload","topic":"","plugin":{"Kind":"k","Name":"n"}}`)
 	calltest.Command(t, callElect, partitionArgs{"t", 3, true}, `{"name":"elect","topic":"t","partition":3,"dry_run":true}`)
 
 	calltest.Result(t, callMake, nil, ``)

@@ -82,12 +82,13 @@ func (t *Topic) HasRemotePartitioner() bool { return t.remote != nil }
 type assigner interface {
 	Assign(ctx context.Context, until time.Time, keys *partition.Keys, to []partition.ID) *errcode.Error
 	Agrees(ctx context.Context, p *pluginpool.Process) bool
+	SampledKeys() [][]byte
 }
 
 // serveCalled sets the assigner for the plan in t.Meta.
 func (b *Broker) serveCalled(t *Topic) {
 	t.remote = nil
-	if remote := b.called.Serve(&t.Meta); remote != nil {
+	if remote := b.called.Serve(&t.Meta, t.Set.Partitioner); remote != nil {
 		t.remote = remote
 	}
 }

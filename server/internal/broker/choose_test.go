@@ -42,6 +42,8 @@ func (o *oracle) Assign(_ context.Context, _ time.Time, keys *partition.Keys, to
 
 func (*oracle) Agrees(context.Context, *pluginpool.Process) bool { return true }
 
+func (*oracle) SampledKeys() [][]byte { return nil }
+
 func calledTopic(t *testing.T, o assigner) *Topic {
 	t.Helper()
 	e, err := partition.NewEvaluator(partition.Plan{Kind: partition.KindCalled, Partitions: 3})

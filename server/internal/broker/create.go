@@ -220,7 +220,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	if err := fits(d, n.Set); err != nil {
 		return nil, err
 	}
-	if err := admit(name, &n.Set, n.Stream, b.levels.Prepare); err != nil {
+	if err := admit(name, &n.Set, n.Stream, b.levels.Check); err != nil {
 		return nil, err
 	}
 	if err := b.provisioner.chooseReplicas(ctx, store, d, name, &n); err != nil {
@@ -256,21 +256,17 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 			return nil, err
 		}
 	}
-	first, err := b.partitioners().plan(ctx, name, n.Partitioner, meta.Partitions)
-	if err == nil && n.restored != nil {
+	if err := b.planNew(ctx, &meta, &n); err != nil {
+		return nil, err
+	}
+	if err := admit(name, &n.Set, n.Stream, b.levels.Prepare); err != nil {
+		return nil, err
+	}
+	if n.restored != nil {
 		meta.Transactions = n.restored.UsesTransactions()
 		meta.Bridging = bridgeflow.Restored(&n.restored.Topic)
 		meta.Restored = tiercatalog.RestoredState(n.restored, n.Set.Tier.IsOn)
-		err = checkPlacement(ctx, &n.restored.Topic, first)
 	}
-	if err == nil && n.details != nil {
-		err = checkPlacement(ctx, n.details, first)
-	}
-	if err != nil {
-		return nil, err
-	}
-	meta.Plan = first.Plan
-	meta.Reference = first.reference
 	meta.Seal = b.Seals().firstSeal(&n)
 	followDetails(&meta, n.details)
 	if n.Set.Tier.IsOn { // nothing deletes the manifests of a refused topic, and publishers may retry for ever
@@ -285,6 +281,28 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 		return nil, err
 	}
 	return b.storeNewLocked(ctx, store, meta, n.Chosen)
+}
+
+// planNew gives a new topic its plan. A copy must place keys as its source does.
+func (b *Broker) planNew(ctx context.Context, meta *catalog.Topic, n *NewTopic) error {
+	first, err := b.partitioners().firstPlan(ctx, meta.Name, n, meta.Partitions)
+	if err != nil {
+		return err
+	}
+	meta.Plan = first.Plan
+	meta.Reference = first.reference
+	source := n.details
+	if n.restored != nil {
+		source = &n.restored.Topic
+	}
+	if n.attached != nil {
+		meta.Plan.Reorders = n.attached.Plan.Reorders
+	}
+	if source == nil {
+		return nil
+	}
+	meta.Plan.Reorders = source.Plan.Reorders
+	return checkPlacement(ctx, source, first)
 }
 
 // storeNewLocked writes a new topic to the metadata, and serves it.

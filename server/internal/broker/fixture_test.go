@@ -274,9 +274,11 @@ func (p *fakePlugins) WithStoreTimeout(ctx context.Context, usual time.Duration)
 func (p *fakePlugins) Stretch(usual time.Duration) time.Duration       { return usual }
 func (p *fakePlugins) RunningEngine(string) (pluginpool.Engine, error) { return p, nil }
 
-func (p *fakePlugins) Plan(_ context.Context, _, by string, partitions int32) (partition.Plan, *pluginpool.Process, error) {
-	return partition.Plan{Kind: by, Partitions: partitions}, nil, nil
+func (p *fakePlugins) Plan(_ context.Context, r pluginpool.PlanRequest) (partition.Plan, *pluginpool.Process, error) {
+	return partition.Plan{Kind: r.Partitioner, Partitions: r.Partitions}, nil, nil
 }
+
+func (*fakePlugins) Retain([]catalog.Topic) {}
 
 func (p *fakePlugins) Adoptable(context.Context, string) (storage.Adoption, error) {
 	return storage.Adoption{TopicID: "adopted", Partitions: 2, Epochs: []record.Epoch{-1, 4}, Transactions: true}, nil

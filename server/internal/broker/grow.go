@@ -30,10 +30,15 @@ type growth struct {
 // growLocked adds partitions in three steps: it writes the intention to the metadata, creates the directories, and
 // writes the result. If it is interrupted, catchUpLocked continues. If the directories cannot be created, the change is
 // undone.
+//
+// New settings of the partitioner belong to the new plan, so they are written in the last step. The topic has no room for
+// both versions.
 func (b *Broker) growLocked(ctx context.Context, store metadata.Store, t *Topic, next growth) error {
+	interim := next.set
+	interim.Partitioner = t.Set.Partitioner
 	meta, err := b.metadata.rewrite(ctx, store, t, func(m *catalog.Topic) {
 		m.Bridging.Subjects = next.subjects
-		m.Settings = next.set.Text()
+		m.Settings = interim.Text()
 		noteChosenReplicas(m, &next.set, next.given)
 		m.Tier = next.tier
 		m.Grow = &next.Plan
@@ -43,13 +48,13 @@ func (b *Broker) growLocked(ctx context.Context, store metadata.Store, t *Topic,
 	if err != nil {
 		return err
 	}
-	if t, err = b.replaceLocked(t, meta, next.set); err != nil {
+	if t, err = b.replaceLocked(t, meta, interim); err != nil {
 		return err
 	}
 	if b.InCluster() {
 		next.chosen.addTo(&meta)
 	}
-	_, err = b.finishGrowthLocked(ctx, store, t, meta)
+	_, err = b.finishGrowthLocked(ctx, store, t, meta, next.set)
 	if errors.Is(err, errcode.Of(errcode.StorageUnavailable)) {
 		if undo := b.shrinkLocked(ctx, store, t, next.Partitions); undo != nil {
 			b.log.Warn("incomplete new partitions remain; will retry at the next start", "topic", t.Meta.Name, "err", undo)
@@ -58,8 +63,8 @@ func (b *Broker) growLocked(ctx context.Context, store metadata.Store, t *Topic,
 	return err
 }
 
-// finishGrowthLocked creates the partitions in meta.Grow and serves them.
-func (b *Broker) finishGrowthLocked(ctx context.Context, store metadata.Store, t *Topic, meta catalog.Topic) (*Topic, error) {
+// finishGrowthLocked creates the partitions in meta.Grow and serves them with the settings set.
+func (b *Broker) finishGrowthLocked(ctx context.Context, store metadata.Store, t *Topic, meta catalog.Topic, set setting.Topic) (*Topic, error) {
 	count := meta.Grow.Partitions
 	if b.InCluster() {
 		var err error
@@ -75,13 +80,14 @@ func (b *Broker) finishGrowthLocked(ctx context.Context, store metadata.Store, t
 		m.Epochs = append(m.Epochs, make([]record.Epoch, count-m.Partitions)...)
 		m.Partitions = count
 		m.Plan = *m.Grow
+		m.Settings = set.Text()
 		m.Grow = nil
 		m.Creator = nil
 		m.Reference = m.GrowReference
 		m.GrowReference = catalog.Reference{}
 	})
 	if err == nil {
-		return b.replaceLocked(wide, meta, t.Set)
+		return b.replaceLocked(wide, meta, set)
 	}
 	b.opener.discard(wide.partitions[len(t.partitions):]...)
 	return t, err

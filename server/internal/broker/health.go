@@ -219,7 +219,8 @@ func (hc *HealthCheck) examineDisk(f *findings) {
 		f.add(problemDiscarded, false, describe(hc.data.Discarded(), "%s in the data directory has logs that a takeover or release has set aside"),
 			"they may be the last copy of their records; save these with trunkline log dump before you delete the folder")
 		f.add(problemOutdated, false, hc.pool.Outdated(),
-			"run trunkline plugin reload with --all, or undo the change; otherwise it takes effect when the broker restarts")
+			"run trunkline plugin reload with --all, or undo the change; a partitioner's configuration needs --accept-reorder if its topics "+
+				"have records, and other changes also take effect when the broker restarts")
 		withoutTopic, movedAway := hc.strayLogs()
 		f.add(problemMovedAway, false, describe(movedAway, "%s in the data directory is an old replica of a partition that is on other brokers"),
 			"delete it if the partition works and has its records")

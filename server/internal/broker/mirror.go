@@ -58,6 +58,8 @@ func (a *Alteration) checkMirror(t *Topic, next *setting.Topic) *errcode.Error {
 	case a.needsMirror, t.Set.Mirror == "":
 	case followsAll && (a.flows != nil || a.Partitioner != ""), t.Set.IsFenced && a.Settings != nil:
 		return t.Set.CheckWritable(t.Meta.Name)
+	case a.PartitionerSettings != nil && (followsAll || cmp.Or(a.Partitioner, t.Meta.Plan.By()) == t.Meta.Mirror.Partitioner):
+		return t.Set.CheckWritable(t.Meta.Name)
 	case changesStream, a.Partitions > t.Meta.Partitions, !next.HasSameMirrored(&t.Set):
 		return t.Set.CheckWritable(t.Meta.Name)
 	}
@@ -148,11 +150,12 @@ func (ms Mirrors) change(ctx context.Context, r *mirroring.Topic, set setting.To
 		return nil, fault
 	}
 	if r.Partitions > t.Meta.Partitions { // a change that adds partitions stores no state
-		if err := ms.alter(ctx, t, Alteration{Partitions: r.Partitions}); err != nil {
+		if err := ms.alter(ctx, t, Alteration{Partitions: r.Partitions, Repartitioning: followPartitioner(t, r, &set)}); err != nil {
 			return nil, err
 		}
+		t = t.Current()
 	}
-	a := Alteration{state: func(m *catalog.Topic) {
+	a := Alteration{Repartitioning: followPartitioner(t, r, &set), state: func(m *catalog.Topic) {
 		before := m.Mirror // a former process may send its request late
 		m.Mirror = r.State
 		m.Mirror.Stopped = cmp.Or(before.Stopped, r.State.Stopped)
@@ -163,9 +166,6 @@ func (ms Mirrors) change(ctx context.Context, r *mirroring.Topic, set setting.To
 			followDetails(m, r.Details)
 		}
 	}}
-	if r.State.Partitioner != t.Meta.Mirror.Partitioner {
-		a.Partitioner = r.State.Partitioner
-	}
 	if r.State.Config != t.Meta.Mirror.Config {
 		a.Stream = r.Stream
 		a.Settings = func(now *setting.Topic) *errcode.Error {
@@ -176,12 +176,23 @@ func (ms Mirrors) change(ctx context.Context, r *mirroring.Topic, set setting.To
 	return t, ms.alter(ctx, t, a)
 }
 
+// followPartitioner returns the change that gives a copy the partitioner of its source, with the settings in set. It leaves a
+// partitioner that an operator has chosen, until the source changes to another one.
+func followPartitioner(t *Topic, r *mirroring.Topic, set *setting.Topic) Repartitioning {
+	hasOtherSettings := r.State.Partitioner == t.Meta.Plan.By() && set.Partitioner.ID() != t.Set.Partitioner.ID()
+	if r.State.Partitioner == t.Meta.Mirror.Partitioner && !hasOtherSettings {
+		return Repartitioning{}
+	}
+	return Repartitioning{Partitioner: r.State.Partitioner, PartitionerSettings: replaceWith(set.Partitioner)}
+}
+
 // followDetails gives a topic the state of a Trunkline source that neither its settings nor its records have. from may be nil.
 func followDetails(m *catalog.Topic, from *backup.Topic) {
 	if from == nil {
 		return
 	}
 	m.Seal = from.Seal
+	m.Plan.Reorders = max(m.Plan.Reorders, from.Plan.Reorders) // the positions of imports refer to it
 	m.Bridging = from.Bridging
 	if source := m.Mirror.Cluster; !slices.Contains(m.Bridging.Clusters, source) { // bridges have another name in each cluster
 		m.Bridging.Clusters = append(slices.Clip(m.Bridging.Clusters), source)

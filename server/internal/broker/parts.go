@@ -53,7 +53,7 @@ func (b *Broker) addParts(source pluginSource) {
 	b.metadata = &topicStore{peers: b.peers, pool: source, log: b.log}
 	b.users = &Users{peers: b.peers, metadata: b.metadata, topics: b.topics, data: b.Data(), log: b.log}
 	b.links = &Links{topics: b.topics, peers: b.peers, metadata: b.metadata, changes: b.changes, log: b.log, refence: b.refenceLocked}
-	b.plugins = &Plugins{peers: b.peers, metadata: b.metadata, pool: b.pool, source: source, called: b.called, data: b.Data()}
+	b.plugins = &Plugins{peers: b.peers, metadata: b.metadata, pool: b.pool, source: source, called: b.called, data: b.Data(), reconfigure: b.reconfigure}
 	b.tiering = b.newTiering()
 	b.opener = &opener{
 		peers:    b.peers,

@@ -27,7 +27,8 @@ type pluginSource interface {
 	Metadata(ctx context.Context) (metadata.Store, error)
 	Engine(ctx context.Context, name string) (pluginpool.Engine, error)
 	RunningEngine(name string) (pluginpool.Engine, error)
-	Plan(ctx context.Context, topic, by string, partitions int32) (partition.Plan, *pluginpool.Process, error)
+	Plan(ctx context.Context, r pluginpool.PlanRequest) (partition.Plan, *pluginpool.Process, error)
+	Retain(topics []catalog.Topic)
 	Stretch(usual time.Duration) time.Duration
 	WithStoreTimeout(ctx context.Context, usual time.Duration) (context.Context, func())
 }
@@ -40,6 +41,8 @@ type Plugins struct {
 	source   pluginSource
 	called   *keyplacement.Set
 	data     *datadir.Dir
+
+	reconfigure func(ctx context.Context, plugin request.Plugin, next *pluginpool.Partitioner, acceptReorder bool) error
 }
 
 // listOwn returns all plugins of this broker, running or not, ordered by kind and name.
@@ -76,15 +79,16 @@ func (pl *Plugins) List(ctx context.Context, id int32) (all []answer.Plugin, _ e
 	return askAbout(ctx, pl.peers, id, callPlugins, call.NoArgs{})
 }
 
-// Reload replaces a plugin's process at any broker, or at this one if id is request.AnyBroker.
-func (pl *Plugins) Reload(ctx context.Context, id int32, p request.Plugin) error {
-	if !pl.isThis(id) {
+// Reload replaces a plugin's process at any broker, or at this one if the request names request.AnyBroker.
+func (pl *Plugins) Reload(ctx context.Context, r request.ReloadPlugin) error {
+	p := r.Plugin
+	if !pl.isThis(r.Broker) {
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout+metadataTimeout)
 		defer cancel()
-		_, err := askAbout(ctx, pl.peers, id, callReload, pluginArgs{p})
+		_, err := askAbout(ctx, pl.peers, r.Broker, callReload, pluginArgs{p, r.AcceptReorder})
 		return err
 	}
-	fault := pl.pool.Reload(ctx, p.Kind, p.Name)
+	fault := pl.pool.Reload(ctx, p.Kind, p.Name, func(next *pluginpool.Partitioner) error { return pl.reconfigure(ctx, p, next, r.AcceptReorder) })
 	if pl.peers.inCluster() { // also after a failure, because the configuration was read again
 		pl.peers.cluster.Announce(ctx)
 	}
@@ -182,7 +186,7 @@ func (pl *Plugins) describeStore(ctx context.Context, name string) (d storage.De
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
-		remote, failed := callStart.Ask(ctx, pl.peers.cluster, m.ID, pluginArgs{request.Plugin{Kind: pluginpool.KindStorage, Name: name}})
+		remote, failed := callStart.Ask(ctx, pl.peers.cluster, m.ID, pluginArgs{Plugin: request.Plugin{Kind: pluginpool.KindStorage, Name: name}})
 		cancel()
 		if failed == nil && remote != nil {
 			return *remote, nil
@@ -208,9 +212,9 @@ func (pl *Plugins) start(ctx context.Context, p request.Plugin) (*storage.Descri
 		d, err := pl.ownStore(ctx, p.Name)
 		return &d, err
 	}
-	plugin, fault := pl.pool.Partitioner(p.Name)
+	plugin, fault := pl.pool.Partitioner(pluginpool.ConfigID{Partitioner: p.Name, Digest: pluginpool.AnyConfig})
 	if fault != nil {
-		return nil, errcode.New(errcode.UnknownPlugin, "it is not configured", "")
+		return nil, errcode.New(errcode.UnknownPlugin, "it is not installed, and not configured", "")
 	}
 	err := plugin.Call(ctx, time.Now().Add(startWait), func(*pluginpool.Process) error { return nil })
 	if err != nil && !errors.Is(err, pluginpool.ErrNotUpYet) {

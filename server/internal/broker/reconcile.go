@@ -45,6 +45,7 @@ func (b *Broker) reconcile(ctx context.Context) error {
 			b.log.Warn("snapshots of deleted topics remain until the next start", "err", err)
 		}
 		b.called.Retain(contents.Topics)
+		b.plugins.source.Retain(contents.Topics)
 		b.buryLocked(ctx, store, contents.Tombstones)
 		b.serveAllLocked(ctx, store, contents.Topics)
 		return context.Cause(ctx) // if ctx has ended, the comparison is incomplete

@@ -10,7 +10,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/admin/request"
 	"github.com/trunkline-mq/trunkline/internal/admin/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/rules/setting"
-	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -202,9 +201,9 @@ func checkPlacement(ctx context.Context, source *backup.Topic, next nextPlan) er
 		keys.Append(placed.Key)
 		before[i] = placed.Partition
 	}
-	ask := partitioner.AssignRequest{Topic: source.Name, Partitions: next.Partitions, Keys: keys}
-	if err := next.process.Assign(ctx, time.Now().Add(metadataTimeout), ask, now); err != nil {
-		return errcode.From(err, errcode.PartitionerUnavailable)
+	next.request.Topic = source.Name
+	if err := next.assign(ctx, time.Now().Add(metadataTimeout), keys, now); err != nil {
+		return err
 	}
 	if keyplacement.CountMoved(before, now) > 0 {
 		return differs

@@ -195,11 +195,15 @@ func (b tierChanger) Detach(ctx context.Context, t *tiercatalog.Served) error {
 }
 
 func (b tierChanger) Alter(ctx context.Context, t *tiercatalog.Served, c tiercatalog.Change) error {
-	return b.alter(ctx, b.topics.lookupSame(topicOf(t)), t.Meta.Name, Alteration{
+	a := Alteration{
 		Settings: c.Settings, state: c.State, tier: c.Tier, Stream: c.Stream, Partitioner: c.Partitioner,
 		Partitions: c.Partitions, transactions: c.Transactions, AcceptReorder: c.AcceptReorder, AcceptDelete: c.AcceptDelete,
 		needsClosed: c.NeedsClosed, needsAttached: c.NeedsAttached,
-	})
+	}
+	if c.Partitioner != "" {
+		a.PartitionerSettings = replaceWith(c.PartitionerSettings)
+	}
+	return b.alter(ctx, b.topics.lookupSame(topicOf(t)), t.Meta.Name, a)
 }
 
 // tierChange returns the part of an alteration that tiercatalog.Tiering.CheckChange examines.

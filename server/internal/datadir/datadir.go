@@ -245,7 +245,8 @@ func readPID(f vfs.File) string {
 // ownNames are the directories in which the server and the shipped plugins write and delete. "adopt" is not among them:
 // people fill it, perhaps before the first start.
 var ownNames = []string{
-	aliasesName, "archive", "cleaner", "dedup", "index", "logs", "memory", "meta", "oidc", "quarantine", "removed", "run", "samples", "tmp", "trash",
+	aliasesName, "archive", "cleaner", "dedup", "index", "installed", "logs", "memory", "meta", "oidc", "quarantine", "removed", "run", "samples",
+	"tmp", "trash",
 }
 
 // refuseForeign refuses a directory without an identity that has files where the server would write or delete.

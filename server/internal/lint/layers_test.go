@@ -62,7 +62,7 @@ var layers = map[string][]string{
 	"plugins/bridge/nats": {"plugins/bridge", "protocol", "clients/go"},
 
 	"plugins/storage/storagerpc":         {"plugins/storage", "protocol", "plugins/internal/rpcerror"},
-	"plugins/partitioner/partitionerrpc": {"plugins/partitioner", "protocol", "plugins/internal/rpcerror"},
+	"plugins/partitioner/partitionerrpc": {"plugins/partitioner", "protocol", "internal/rules/partitioning", "plugins/internal/rpcerror"},
 	"plugins/auth/authrpc":               {"plugins/auth", "protocol", "plugins/internal/rpcerror"},
 	"plugins/metadata/metadatarpc":       {"plugins/metadata", "protocol", "plugins/internal/rpcerror"},
 
@@ -101,6 +101,7 @@ var layers = map[string][]string{
 	"plugins/sdk/examples":         {},
 	"plugins/sdk/examples/apikey":  {"plugins"},
 	"plugins/sdk/examples/flat":    {"plugins"},
+	"plugins/sdk/examples/pins":    {"plugins", "protocol"},
 	"plugins/sdk/examples/prefix":  {"plugins", "protocol"},
 	"plugins/sdk/examples/onefile": {"plugins", "protocol"},
 	"plugins/sdk/examples/journal": {"plugins", "protocol"},
@@ -114,13 +115,13 @@ var layers = map[string][]string{
 	"internal/config/configlist":  {},
 	"internal/admin/command": {
 		"protocol", "internal/rules/access", "internal/rules/group", "internal/admin/request", "internal/rules/switchover",
-		"internal/admin/typo", "docs/reference",
+		"internal/admin/typo", "internal/rules/partitioning", "docs/reference",
 	},
 	"internal/admin/doctor": {
 		"protocol", "internal/system/backoff", "internal/rules/group", "internal/admin/request", "internal/rules/switchover",
 		"internal/admin/words",
 	},
-	"internal/admin/table":        {"protocol", "internal/rules/group", "internal/admin/doctor", "internal/admin/words"},
+	"internal/admin/table":        {"protocol", "internal/rules/group", "internal/rules/partitioning", "internal/admin/doctor", "internal/admin/words"},
 	"internal/admin/words":        {"protocol"},
 	"internal/rules/group":        {"protocol", "internal/rules/offsetrange"},
 	"internal/rules/offsetrange":  {"protocol"},
@@ -137,7 +138,8 @@ var layers = map[string][]string{
 	"internal/system/reopen":      {"internal/system/backoff"},
 	"internal/admin/request": {
 		"protocol", "internal/rules/access", "internal/rules/group", "internal/admin/request/backup",
-		"internal/admin/request/bridging", "internal/rules/sequence", "internal/rules/setting", "internal/rules/switchover",
+		"internal/admin/request/bridging", "internal/rules/partitioning", "internal/rules/sequence", "internal/rules/setting",
+		"internal/rules/switchover",
 	},
 	"internal/admin/request/backup": {
 		"protocol", "internal/rules/access", "internal/rules/group", "internal/rules/offsetrange", "internal/admin/request/bridging",
@@ -150,7 +152,8 @@ var layers = map[string][]string{
 	"internal/system/smallfile":       {},
 	"internal/testcert":               {},
 	"internal/testenv":                {},
-	"internal/rules/setting":          {"protocol", "internal/rules/patterntree"},
+	"internal/rules/partitioning":     {"protocol"},
+	"internal/rules/setting":          {"protocol", "internal/rules/partitioning", "internal/rules/patterntree"},
 	"internal/system/dirent":          {},
 	"internal/config/tlsconf":         {"internal/system/smallfile"},
 	"internal/payload/tombstone":      {"protocol", "internal/system/backoff"},
@@ -284,7 +287,7 @@ func rowOf(pkg string, layers map[string][]string) (row []string, ok bool) {
 	for _, folder := range serverFolders[at:] {
 		row = append(row, server+folder)
 	}
-	if serverFolders[at] == "mirror" { // its process is a client of the server
+	if serverFolders[at] == "mirror" || serverFolders[at] == "program" { // a mirror and plugin install are clients of the server
 		row = append(row, "clients/go")
 	}
 	return append(row, "plugins", "protocol"), true
@@ -298,8 +301,8 @@ func rowAllows(row []string, pkg, imported string) bool {
 // frontMayShared is what front ends may import of the root's internal: requests, names and helpers without state.
 var frontMayShared = []string{
 	"admin/command", "admin/request", "admin/table", "admin/words", "config/oauthflow", "config/tlsconf", "payload/natsbucket",
-	"payload/recordjson", "payload/schema", "payload/tombstone", "payload/where", "rules/access", "rules/group", "rules/sequence",
-	"rules/setting", "rules/switchover", "system/backoff", "system/iolock", "system/wake",
+	"payload/recordjson", "payload/schema", "payload/tombstone", "payload/where", "rules/access", "rules/group", "rules/partitioning",
+	"rules/sequence", "rules/setting", "rules/switchover", "system/backoff", "system/iolock", "system/wake",
 }
 
 // bypassesService reports whether an import breaks the division between the front ends and the service.

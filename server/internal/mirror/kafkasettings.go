@@ -11,7 +11,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/internal/rules/setting"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
@@ -27,7 +29,7 @@ func (k *kafkaSource) readSettings(ctx context.Context, topics map[string]*kafka
 		return err
 	}
 	own, err := k.describeConfigs(ctx, topics, []string{
-		mirroring.ConfigStream, mirroring.ConfigUpdated, mirroring.ConfigPartitioner,
+		mirroring.ConfigStream, mirroring.ConfigUpdated, mirroring.ConfigPartitioner, mirroring.ConfigPartitionerSettings,
 		mirroring.ConfigSubjects, mirroring.ConfigWindow, probedConfig,
 	})
 	if err != nil {
@@ -138,6 +140,14 @@ func (s *kafkaTopic) applyTrunklineConfigs(name string, configs []kafkaConfig) e
 			s.notes = append(s.notes, "its stream configuration is not copied, so applications must send their stream update again")
 		case c.Name == mirroring.ConfigPartitioner:
 			s.partitioner = value
+		case c.Name == mirroring.ConfigPartitionerSettings && value == mirroring.TooLarge:
+			return refusal{error: errors.New("the settings of its partitioner are too large for Kafka's protocol; copy it with a mirror that has trunkline")}
+		case c.Name == mirroring.ConfigPartitionerSettings:
+			var fault *errcode.Error
+			s.Settings.Partitioner, fault = partitioning.Parse(value)
+			if fault != nil {
+				return refusal{error: fault}
+			}
 		case c.Name == mirroring.ConfigSubjects, c.Name == mirroring.ConfigWindow:
 			if fault := s.Settings.Set(strings.TrimPrefix(c.Name, mirroring.ConfigPrefix), value); fault != nil {
 				return refusal{error: fault}

@@ -21,6 +21,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/trunkline-mq/trunkline/internal/config/secretfile"
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/internal/system/sys"
 	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/plugins/host"
@@ -32,16 +33,20 @@ import (
 )
 
 const pluginUsage = `usage:
-  trunkline-server plugin test FILE [--kind KIND] [--name NAME] [--config JSON] [--match TEXT] [--verbose] [--json]
+  trunkline-server plugin test FILE [--kind KIND] [--name NAME] [--config JSON] [--topic NAME] [--set KEY=VALUE] [--match TEXT] [--verbose] [--json]
       runs the conformance suite of KIND (storage, partitioner, metadata, objects, auth) on an executable, in separate processes;
       FILE may be the name of a built-in plugin. Kind and name are read from a file's name, trunkline-plugin-KIND-NAME.
       --match runs the cases whose names contain the text. In JSON, ${CASE} becomes a unique word for each case, and ${DATA} the directory it may use.
+      For a partitioner, --topic and --set partitioner.NAME=VALUE give the name and the settings of the topic in the tests.
       For an auth plugin, --secret-file FILE names a secret that it accepts, and --secret-user NAME the user name that belongs to it.
   trunkline-server plugin verify FILE [--json]
       checks who may change the file, and shows what to write into the configuration
-  trunkline-server plugin install FILE [--dir DIR] [--write-config YAML] [--kind KIND] [--name NAME] [--config JSON] [--json]
-      checks that an executable starts as that plugin, copies it atomically into the plugin directory, and shows
-      what to write into the configuration. --write-config writes it into that file, whose plugins.dir is the default of --dir
+  trunkline-server plugin install FILE [--data DIR] [--dir DIR] [--write-config YAML] [--kind KIND] [--name NAME] [--config JSON] [--json]
+      checks that an executable starts as that plugin, copies it into the data directory, and reloads the server that runs there.
+      --dir copies it into that plugin directory instead, and shows what to write into the configuration.
+      --write-config writes it into that file, whose plugins.dir is the default of --dir
+  trunkline-server plugin rollback [KIND/NAME] [--data DIR] [--json]
+      returns to the version before the last installation in the data directory, and reloads the server that runs there
   trunkline-server plugin KIND NAME
       runs a built-in plugin; only the server uses this command
 `
@@ -56,6 +61,8 @@ func pluginCommand(args []string, stdout, stderr io.Writer) int {
 			return verifyPlugin(args[1:], stdout, stderr)
 		case "install":
 			return installPlugin(args[1:], stdout, stderr)
+		case "rollback":
+			return rollBackPlugin(args[1:], stdout, stderr)
 		}
 	}
 	if len(args) != 2 {
@@ -70,7 +77,9 @@ type pluginFlags struct {
 	kind, name, config, match string
 	verbose, json             bool
 	secretFile, secretUser    string // valid credentials for an auth plugin
-	file, dir                 string
+	file, dir, data           string
+	topic                     string        // the name of the topic in the tests of a partitioner
+	settings                  []string      // its settings, as key=value
 	target                    string        // the configuration file that install edits
 	pinned                    config.Plugin // the plugin's entry in target, before the edit
 	addsDir                   bool          // that file has no plugins.dir yet
@@ -78,11 +87,14 @@ type pluginFlags struct {
 	stderr                    io.Writer
 }
 
-// parsePlugin parses a command line that must name one file. If ok is false, it has printed the error.
+// parsePlugin parses a command line that must name one file, or for rollback at most one plugin. If ok is false, it has printed the error.
 func parsePlugin(command string, args []string, stderr io.Writer) (f pluginFlags, ok bool) {
 	set := pflag.NewFlagSet(command, pflag.ContinueOnError)
 	set.SetOutput(io.Discard)
 	set.BoolVar(&f.json, "json", false, "")
+	if command == "install" || command == "rollback" {
+		set.StringVar(&f.data, "data", "", "")
+	}
 	if command == "install" {
 		set.StringVar(&f.dir, "dir", "", "")
 		set.StringVar(&f.target, "write-config", "", "")
@@ -93,14 +105,22 @@ func parsePlugin(command string, args []string, stderr io.Writer) (f pluginFlags
 		set.StringVar(&f.config, "config", "", "")
 	}
 	if command == "test" {
+		set.StringVar(&f.topic, "topic", "", "")
+		set.StringArrayVar(&f.settings, "set", nil, "")
 		set.StringVar(&f.match, "match", "", "")
 		set.StringVar(&f.secretFile, "secret-file", "", "")
 		set.StringVar(&f.secretUser, "secret-user", "", "")
 		set.BoolVar(&f.verbose, "verbose", false, "")
 	}
 	err := set.Parse(args)
-	if err == nil && set.NArg() != 1 {
+	switch {
+	case err != nil:
+	case command == "rollback" && set.NArg() > 1:
+		err = fmt.Errorf("expected at most one plugin, but got %d", set.NArg())
+	case command != "rollback" && set.NArg() != 1:
 		err = fmt.Errorf("expected one file, but got %d", set.NArg())
+	case set.Changed("data") && f.data == "":
+		err = errors.New("--data is empty")
 	}
 	f.command, f.stderr = command, stderr
 	if err != nil && !errors.Is(err, pflag.ErrHelp) {
@@ -163,14 +183,14 @@ func testPlugin(args []string, stdout, stderr io.Writer) int {
 		return f.fail(exitUsage, "--config is not valid JSON")
 	}
 	o.Config = f.configure
-	if err := f.addCredentials(&o); err != nil {
+	if err := cmp.Or(f.addCredentials(&o), f.addTopic(&o)); err != nil {
 		return f.fail(exitUsage, "%v", err)
 	}
 	if refusal := insecure(o.File); refusal != nil { // the place of a source file does not matter, because install copies it
 		dir, err := os.MkdirTemp("", "trunkline-plugin-test-")
 		if err == nil {
 			defer func() { _ = os.RemoveAll(dir) }() // an error only leaves the copy behind
-			o.File, err = copyInto(dir, o.File)
+			o.File, err = copyFileInto(dir, o.File)
 		}
 		if err != nil {
 			return f.fail(exitFailed, "%v; and no copy can be tested: %v", refusal, err)
@@ -215,6 +235,24 @@ func (f *pluginFlags) addCredentials(o *plugintest.Options) (err error) {
 		o.Credentials.Secret, err = secretfile.Read("--secret-file", f.secretFile, auth.SecretBytesMax)
 	}
 	return err
+}
+
+// addTopic sets the topic for the tests of a partitioner.
+func (f *pluginFlags) addTopic(o *plugintest.Options) error {
+	if o.Kind != sdk.KindPartitioner && (f.topic != "" || f.settings != nil) {
+		return errors.New("--topic and --set are only for partitioners")
+	}
+	o.Topic.Name = f.topic
+	o.Topic.Settings = make(map[string]string)
+	for _, text := range f.settings {
+		key, value, _ := strings.Cut(text, "=")
+		name, ok := strings.CutPrefix(key, partitioning.Prefix)
+		if !ok || value == "" {
+			return fmt.Errorf("--set %.80q is not partitioner.NAME=VALUE", text)
+		}
+		o.Topic.Settings[name] = value
+	}
+	return nil
 }
 
 // insecure returns the error with which a server would refuse a file because others could change it, or nil.

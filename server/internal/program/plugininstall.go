@@ -20,6 +20,8 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/sdk"
 	"github.com/trunkline-mq/trunkline/plugins/sdk/plugintest"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/program/config"
+	"github.com/trunkline-mq/trunkline/server/internal/program/installed"
 )
 
 // installPlugin is trunkline-server plugin install.
@@ -30,14 +32,16 @@ func installPlugin(args []string, stdout, stderr io.Writer) int {
 	}
 	kind, name := namedBy(f.file)
 	f.kind, f.name = cmp.Or(f.kind, kind), cmp.Or(f.name, name)
+	isInData := f.dir == "" && f.target == ""
 	why := ""
 	switch {
 	case f.kind == "" || f.name == "":
 		why = f.file + " does not say kind and name; add --kind and --name"
 	case !pluginName().MatchString(f.name):
 		why = fmt.Sprintf("%q: a plugin's name has 1 to 24 lowercase letters, digits, - and _, and begins with a letter or digit", f.name)
-	case f.dir == "" && f.target == "":
-		why = "name the server's configuration file with --write-config, or its plugins.dir with --dir"
+	case isInData && !config.IsInstallable(f.kind):
+		why = "only partitioners and storage plugins go into the data directory; " +
+			"name the server's configuration file with --write-config, or its plugins.dir with --dir"
 	case f.config != "" && !json.Valid([]byte(f.config)):
 		why = "--config is not valid JSON"
 	}
@@ -46,6 +50,9 @@ func installPlugin(args []string, stdout, stderr io.Writer) int {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
+	if isInData {
+		return f.installInData(ctx, stdout)
+	}
 	done, err := f.install(ctx)
 	if errors.Is(err, plugintest.ErrKind) {
 		return f.fail(exitUsage, "%v", err)
@@ -100,21 +107,16 @@ func (f *pluginFlags) install(ctx context.Context) (done looked, err error) {
 		return done, err
 	}
 	path := filepath.Join(dir, host.ExecutableName(f.kind, f.name))
-	copied, err := copyInto(dir, f.file)
+	copied, err := copyFileInto(dir, f.file)
 	if err != nil {
 		return done, err
 	}
 	defer func() { _ = os.Remove(copied) }() // it is gone where it got its name
-	if done, err = lookAt(copied); err != nil {
+	done, err = f.examine(ctx, copied)
+	if err != nil {
 		return done, err
 	}
-	done.Path, done.Kind, done.Name = path, f.kind, f.name
-	if done.Version, err = f.tryStart(ctx, copied); err != nil {
-		if done.Interpreter != "" && errors.Is(err, errUnfit) {
-			err = fmt.Errorf("%w; a plugin is one file, and the files beside it are not installed", err)
-		}
-		return done, err
-	}
+	done.Path = path
 	old, err := lookAt(path)
 	switch {
 	case err == nil && old.SHA256 != done.SHA256:
@@ -133,17 +135,37 @@ func (f *pluginFlags) install(ctx context.Context) (done looked, err error) {
 	return done, syncDir(dir)
 }
 
-// copyInto makes a durable copy of a file in dir, which only its owner may change.
-func copyInto(dir, file string) (path string, err error) {
+// examine checks and starts the copy of a plugin.
+func (f *pluginFlags) examine(ctx context.Context, copied string) (looked, error) {
+	found, err := lookAt(copied)
+	if err != nil {
+		return found, err
+	}
+	found.Kind = f.kind
+	found.Name = f.name
+	found.Version, err = f.tryStart(ctx, copied)
+	if found.Interpreter != "" && errors.Is(err, errUnfit) {
+		err = fmt.Errorf("%w; a plugin is one file, and the files beside it are not installed", err)
+	}
+	return found, err
+}
+
+// copyFileInto is copyInto for a path.
+func copyFileInto(dir, file string) (path string, err error) {
 	from, err := os.Open(file)
 	if err != nil {
 		return "", err
 	}
 	defer func() { _ = from.Close() }() // only read
+	return copyInto(dir, from)
+}
+
+// copyInto makes a durable copy of a file in dir, which only its owner may change.
+func copyInto(dir string, from *os.File) (path string, err error) {
 	if info, err := from.Stat(); err == nil && !info.Mode().IsRegular() {
-		return "", fmt.Errorf("%s is not a regular file", file)
+		return "", fmt.Errorf("%s is not a regular file", from.Name())
 	}
-	to, err := os.CreateTemp(dir, ".install-*")
+	to, err := os.CreateTemp(dir, installed.CopyPrefix+"*")
 	if err != nil {
 		return "", err
 	}

@@ -56,6 +56,11 @@ func (f *pluginFlags) trialConfig(dir, unique string) []byte {
 	return f.configure(dir, unique)
 }
 
+// isTrialConfig reports whether --config has a placeholder, so that it is only for the trial start.
+func (f *pluginFlags) isTrialConfig() bool {
+	return strings.Contains(f.config, "${CASE}") || strings.Contains(f.config, "${DATA}")
+}
+
 // pin enters a plugin into the file of --write-config. The hash of the replaced file stays if it was there, so the
 // configuration fits before and after the exchange. Older hashes are removed.
 func (f *pluginFlags) pin(l looked) error {
@@ -64,7 +69,7 @@ func (f *pluginFlags) pin(l looked) error {
 		pins = []string{l.Replaces, l.SHA256}
 	}
 	entry := config.Pin{Kind: l.Kind, Name: l.Name, Dir: filepath.Dir(l.Path), Plugin: config.Plugin{SHA256: pins, Config: []byte(f.config)}}
-	if strings.Contains(f.config, "${CASE}") || strings.Contains(f.config, "${DATA}") { // it is only for the trial
+	if f.isTrialConfig() {
 		entry.Config = nil
 	}
 	text, err := entry.Enter(f.target)

@@ -125,7 +125,7 @@ func checkFiles(cfg *config.Config, stderr io.Writer) error {
 		return err
 	}
 	cfg.Warnings = append(cfg.Warnings, warnings...)
-	if _, err := os.Stat(cfg.Plugins.Dir); len(cfg.Plugins.Named) > 0 && errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(cfg.Plugins.Dir); cfg.Plugins.HasHashes() && errors.Is(err, fs.ErrNotExist) {
 		_, _ = fmt.Fprintf(stderr, "the plugins are not checked, because this machine has no %s\n", cfg.Plugins.Dir)
 		return nil
 	}
@@ -139,6 +139,9 @@ func checkPlugins(cfg *config.Config) error {
 	for _, kind := range slices.Sorted(maps.Keys(cfg.Plugins.Named)) {
 		named := cfg.Plugins.Named[kind]
 		for _, name := range slices.Sorted(maps.Keys(named)) {
+			if len(named[name].SHA256) == 0 {
+				continue
+			}
 			path := filepath.Join(cfg.Plugins.Dir, host.ExecutableName(kind, name))
 			switch err := checkExecutable(path, named[name].SHA256); {
 			case isOfAnotherUser(path) || isOfAnotherUser(cfg.Plugins.Dir) || errors.Is(err, fs.ErrPermission):

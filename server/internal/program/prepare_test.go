@@ -59,7 +59,7 @@ func TestPrepareChecksASecretFromAVariable(t *testing.T) {
 }
 
 func TestCheckFilesSkipsThePluginsOfAnotherMachine(t *testing.T) {
-	named := map[string]map[string]config.Plugin{"storage": {"s": {}}}
+	named := map[string]map[string]config.Plugin{"storage": {"s": {SHA256: []string{"hash"}}}}
 	cfg := config.Config{Plugins: config.Plugins{Dir: filepath.Join(t.TempDir(), "missing"), Named: named}}
 	var out strings.Builder
 	if err := checkFiles(&cfg, &out); err != nil || len(cfg.Warnings) > 0 || !strings.Contains(out.String(), "plugins are not checked") {

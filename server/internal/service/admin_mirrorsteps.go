@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"reflect"
 	"strconv"
 	"time"
@@ -119,7 +120,12 @@ func EndForMirrors(p *commitlog.Partition) (end record.Offset, isWithheld bool) 
 // configsForMirrors returns the topic properties that Kafka lacks. A mirror of this cluster needs them.
 func configsForMirrors(t *broker.Topic) []setting.KafkaConfig {
 	isStream := IsMirroredAsStream(t)
+	forPartitioner := t.Set.Partitioner.Stored()
+	if len(forPartitioner) > math.MaxInt16 { // the limit of a string in Kafka's protocol
+		forPartitioner = mirroring.TooLarge
+	}
 	return []setting.KafkaConfig{
+		{Name: mirroring.ConfigPartitionerSettings, Value: forPartitioner, Type: setting.KafkaString},
 		{Name: mirroring.ConfigStream, Value: strconv.FormatBool(isStream), Type: setting.KafkaBoolean},
 		{Name: mirroring.ConfigUpdated, Value: strconv.FormatBool(len(t.Meta.Stream) > 0 && !isStream), Type: setting.KafkaBoolean},
 		{Name: mirroring.ConfigPartitioner, Value: t.Meta.Plan.By(), Type: setting.KafkaString},

@@ -40,7 +40,7 @@ func (a clusterAdmin) pluginInfo(ctx context.Context, r request.PluginInfo) (ans
 
 // reloadPlugin replaces the process of a plugin. It returns when the new one is ready.
 func (a clusterAdmin) reloadPlugin(ctx context.Context, r request.ReloadPlugin) *errcode.Error {
-	if err := a.broker.Plugins().Reload(ctx, r.Broker, r.Plugin); err != nil {
+	if err := a.broker.Plugins().Reload(ctx, r); err != nil {
 		return errcode.From(err, errcode.PluginNotReplaced)
 	}
 	return nil

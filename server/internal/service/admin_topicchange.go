@@ -9,6 +9,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/admin/request"
 	"github.com/trunkline-mq/trunkline/internal/rules/access"
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -97,6 +98,11 @@ func (a topicAdmin) alterTopic(ctx context.Context, r request.AlterTopic) *errco
 	if len(r.Settings) > 0 {
 		change.Settings = a.checked(r.Name, change.Given, func(t *setting.Topic) *errcode.Error { return r.Settings.Apply(t.Set) })
 	}
+	if len(r.PartitionerSettings) > 0 {
+		change.PartitionerSettings = func(now partitioning.Settings) (partitioning.Settings, *errcode.Error) {
+			return now.With(r.PartitionerSettings)
+		}
+	}
 	if err := a.broker.AlterTopicWithID(ctx, r.Name, r.ID, change); err != nil {
 		return a.concealCollision(metadataError(err), r.Name)
 	}
@@ -132,7 +138,8 @@ func IsLower[T ~int64](limit, before T) bool { return limit > 0 && (before <= 0 
 // alterGroupsTopic changes min.insync, so that consumer groups can continue after brokers are lost.
 func (a topicAdmin) alterGroupsTopic(ctx context.Context, r request.AlterTopic) *errcode.Error {
 	isOther := func(s request.Setting) bool { return s.Key != "min.insync" }
-	if r.Partitions != 0 || r.Partitioner != "" || r.AcceptReorder || len(r.Settings) == 0 || slices.ContainsFunc(r.Settings, isOther) {
+	repartitions := r.Partitions != 0 || r.Partitioner != "" || len(r.PartitionerSettings) > 0 || r.AcceptReorder
+	if repartitions || len(r.Settings) == 0 || slices.ContainsFunc(r.Settings, isOther) {
 		return errcode.New(errcode.BadSetting, "only min.insync can be set for "+broker.GroupsTopic, "leave the other settings out")
 	}
 	change := broker.Alteration{Settings: func(t *setting.Topic) *errcode.Error { return r.Settings.Apply(t.Set) }}

@@ -22,6 +22,7 @@ import (
 const (
 	calledChunks = 200 // 102,400 records of 100 bytes
 	calledKeys   = 5000
+	calledPins   = 2000
 )
 
 // calledRun publishes records with keys to topics of twelve partitions.
@@ -38,8 +39,24 @@ func calledKey(i int) string { return fmt.Sprintf("customer-%07d", i%calledKeys)
 func (c *calledRun) topic(partitioner string) (string, error) {
 	c.topics++
 	name := fmt.Sprintf("%s-%d", partitioner, c.topics)
-	return name, c.client.CreateTopic(context.Background(), name,
-		trunkline.TopicConfig{Partitions: 12, Settings: map[string]string{"partitioner": partitioner}})
+	settings := map[string]string{"partitioner": partitioner}
+	for i := 0; partitioner == "pins" && i < calledPins; i++ {
+		settings["partitioner.pins"] += fmt.Sprintf("%s=%d\n", calledKey(i), i%12)
+	}
+	return name, c.client.CreateTopic(context.Background(), name, trunkline.TopicConfig{Partitions: 12, Settings: settings})
+}
+
+// installPins builds the example plugin that pins tenants, and installs it for the server.
+func (c *calledRun) installPins(b *testing.B) {
+	file := filepath.Join(b.TempDir(), "trunkline-plugin-partitioner-pins")
+	for _, cmd := range []*exec.Cmd{
+		exec.Command("go", "build", "-o", file, "../../../plugins/sdk/examples/pins"),
+		exec.Command(harness.Binary("trunkline"), "plugin", "install", file, "--data", c.server.Data),
+	} {
+		if out, err := cmd.CombinedOutput(); err != nil {
+			b.Fatalf("%v: %s", err, out)
+		}
+	}
 }
 
 // raw publishes pipelined PUBs by one connection and reads every answer.
@@ -142,7 +159,7 @@ func (c *calledRun) command() (time.Duration, error) {
 
 // BenchmarkCalled compares the ways to publish records with keys, durable and acknowledged, to a topic whose partitioner is
 // called: pipelined PUBs by hand, the Go producer, and pub --lines, each on one connection; and by hand to a topic whose
-// partitioner is stated.
+// partitioner is stated, and to one whose plugin has a table of 2,000 pins.
 func BenchmarkCalled(b *testing.B) {
 	describe()
 	for b.Loop() {
@@ -172,8 +189,10 @@ func compareCalled(b *testing.B) {
 		{"by-hand", func() (time.Duration, error) { return c.raw("jump") }},
 		{"producer", c.producer},
 		{"pub-lines", c.command},
+		{"pins", func() (time.Duration, error) { return c.raw("pins") }},
 		{"stated", func() (time.Duration, error) { return c.raw("murmur2") }},
 	}
+	c.installPins(b)
 	if _, err := c.raw("jump"); err != nil { // its plugin runs from now on
 		b.Fatal(err)
 	}
@@ -182,6 +201,7 @@ func compareCalled(b *testing.B) {
 		ours = append(ours, pid)
 	}
 	rate, ratio := map[string][]float64{}, map[string][]float64{}
+	var pinned []float64
 	inPairs(b, rounds, ours, func(int) map[string]float64 {
 		got := map[string]float64{}
 		for _, side := range sides {
@@ -193,6 +213,7 @@ func compareCalled(b *testing.B) {
 		}
 		return got
 	}, func(got map[string]float64) {
+		pinned = append(pinned, got["pins"]/got["stated"])
 		for name, g := range got {
 			rate[name], ratio[name] = append(rate[name], g), append(ratio[name], g/got["by-hand"])
 		}
@@ -201,4 +222,6 @@ func compareCalled(b *testing.B) {
 		b.Logf("%-10s %s thousand records/s, of by hand %s", side.name, spread(rate[side.name]), spread(ratio[side.name]))
 		b.ReportMetric(median(ratio[side.name]), side.name+"-ratio")
 	}
+	b.Logf("pins of stated %s", spread(pinned))
+	b.ReportMetric(median(pinned), "pins-of-stated-ratio")
 }

@@ -19,7 +19,7 @@ type drill struct {
 	run  func(*script) (resume func())
 }
 
-var backupDrill = &drill{"incremental backup", drillBackup}
+var backupDrills = []*drill{{"incremental backup", drillBackup}, {"partitioner settings", drillPartitionerSettings}}
 
 var drills = slices.Concat(calmDrills, faultDrills)
 
@@ -53,7 +53,8 @@ var calmDrills = []*drill{
 	{"zombie producer", drillZombie},
 	{"pending offset", drillPendingOffset},
 	{"stale transactions", drillStaleTransactions},
-	backupDrill,
+	backupDrills[0],
+	backupDrills[1],
 	{"revocation", drillRevocation},
 	{"missing permissions", drillPermissions},
 	{"missing actions", drillActions},

@@ -251,3 +251,32 @@ func drillBackup(s *script) func() {
 		s.holds("a1 c3 c4")
 	}
 }
+
+func drillPartitionerSettings(s *script) func() {
+	dir := s.t.TempDir()
+	run := func(args ...string) { s.must(args[0], func() error { return s.runCLI(args...) }) }
+	placesIn := func(want string) {
+		s.must("publish with a key", func() error {
+			answer, err := s.text().ask("SEND " + s.name + "#key value")
+			if err == nil {
+				at, _, _ := strings.Cut(answer.word(1), "@")
+				s.expect("the partition of a key", at, s.expand(want))
+			}
+			return err
+		})
+	}
+	s.do("TOPIC CREATE # partitions=3 partitioner=jump partitioner.only=1")
+	placesIn("#/1")
+	s.rejects("BAD_SETTING", "TOPIC ALTER # partitioner.only=2")
+	run("backup", dir)
+	s.do("TOPIC DELETE #")
+	s.allowStop(s.name)
+	run("restore", dir, "--topic", s.name)
+	placesIn("#/1")
+	s.do("TOPIC ALTER # partitions=4 partitioner.only=3 accept_reorder=true")
+	return func() {
+		placesIn("#/3")
+		s.do("TOPIC ALTER # partitioner.only=2 accept_reorder=true")
+		placesIn("#/2")
+	}
+}

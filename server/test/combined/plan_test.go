@@ -154,9 +154,9 @@ func drawDrills(random *rand.Rand, last *drill) plan {
 		return p.plan
 	}
 	p.drills = append(some(p, filter(calmDrills, func(d *drill) bool { return d != last }), 6, 8), last)
-	if i := slices.Index(p.drills, backupDrill); i > 0 { // it would wait for the open transactions of earlier drills
-		p.drills[0], p.drills[i] = p.drills[i], p.drills[0]
-	}
+	// A backup would wait for the open transactions of earlier drills.
+	first := filter(p.drills, func(d *drill) bool { return slices.Contains(backupDrills, d) })
+	p.drills = append(first, filter(p.drills, func(d *drill) bool { return !slices.Contains(first, d) })...)
 	return p.plan
 }
 

@@ -61,7 +61,9 @@ func topicSuite() suite {
 	return suite{
 		known: func(*server) (all []string) {
 			for _, s := range topicsetting.All() {
-				all = append(all, s.Key)
+				if s.Key != topicsetting.PartitionerKeys { // it needs a plugin; see server/test/system/plugins
+					all = append(all, s.Key)
+				}
 			}
 			return all
 		},

@@ -109,7 +109,7 @@ groups and the records that were never uploaded. A restore never takes a topic o
 			for _, pair := range r.settings {
 				if key, _, ok := strings.Cut(pair, "="); !ok {
 					return shell.Usage("--set %q is not KEY=VALUE", pair)
-				} else if key == "partitions" || key == "partitioner" || key == "storage" {
+				} else if key == "partitions" || strings.HasPrefix(key, "partitioner") || key == "storage" {
 					return shell.Usage("a restore cannot change the setting %s; leave it out", key)
 				}
 			}

@@ -16,7 +16,7 @@ import (
 const configText = `# The configuration of all brokers of trunkline cluster up. Your changes are kept; trunkline-server config show lists the options.
 # Environment variables such as TRUNKLINE_LIMITS_PAYLOAD take precedence. So does what cluster up sets: the addresses, the data
 # directory, the metadata store with its session, the voters' secret, cluster.size, log.format and storage.reserve.
-# To add a plugin, run trunkline plugin install FILE --write-config with the path of this file.
+# To add a plugin, run trunkline plugin install FILE --data with each broker's folder beside this file.
 plugins:
   dir: %q
 `

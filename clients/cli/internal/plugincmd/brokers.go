@@ -1,10 +1,12 @@
 package plugincmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -85,6 +87,47 @@ func compare(ctx context.Context, c *trunkline.Client, name string) (found compa
 		}
 	}
 	return found, err
+}
+
+// version is a program of a third-party plugin with the brokers that have it.
+type version struct {
+	Plugin  string  `json:"plugin"`
+	Version string  `json:"version"`
+	SHA256  string  `json:"sha256"`
+	Brokers []int32 `json:"brokers"`
+}
+
+// versionsOf returns the versions in the order of their plugins.
+func versionsOf(brokers []Broker) (all []version) {
+	for _, b := range brokers {
+		for _, p := range b.Plugins {
+			if p.Shipped {
+				continue
+			}
+			i := slices.IndexFunc(all, func(v version) bool { return v.Plugin == nameOf(&p) && v.SHA256 == p.SHA256 })
+			if i < 0 {
+				i = len(all)
+				all = append(all, version{Plugin: nameOf(&p), SHA256: p.SHA256})
+			}
+			all[i].Version = cmp.Or(all[i].Version, p.Version) // a broker may not have started the plugin yet
+			all[i].Brokers = append(all[i].Brokers, b.ID)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b version) int { return cmp.Compare(a.Plugin, b.Plugin) })
+	return all
+}
+
+func (s *commands) printVersions(all []version) error {
+	if len(all) == 0 {
+		return nil
+	}
+	fmt.Fprintln(s.Out)
+	t := s.Table()
+	t.Row("THIRD PARTY", "VERSION", "FILE", "BROKERS")
+	for _, v := range all {
+		t.Row(v.Plugin, v.Version, fmt.Sprintf("%.12s", v.SHA256), strings.Trim(fmt.Sprint(v.Brokers), "[]"))
+	}
+	return t.Flush()
 }
 
 // printComparison prints nothing for a server that is alone.

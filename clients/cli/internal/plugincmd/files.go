@@ -25,21 +25,31 @@ func (s *commands) fileCommands() []*cobra.Command {
 		Use: "verify FILE", Short: "Print the configuration for an executable, and check its permissions",
 		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("verify"),
 	}, {
-		Use: "test FILE [--kind KIND] [--name NAME] [--config JSON]", Short: "Run the conformance suite on an executable",
+		Use: "test FILE [--kind KIND] [--name NAME] [--config JSON] [--topic NAME] [--set key=value]…", Short: "Run the conformance suite on an executable",
 		Long: "Run the conformance suite of a plugin's kind on an executable.\n\n" +
+			"For a partitioner, --set partitioner.NAME=VALUE gives settings to the topic in the tests, and --topic its name.\n\n" +
 			"For an auth plugin, add --secret-file FILE with a secret that it accepts, and --secret-user NAME if it also needs a\n" +
 			"user name. Otherwise no successful login is tested.",
 		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("test"), ValidArgsFunction: completeKind,
 	}, {
-		Use:   "install FILE [--dir DIR] [--write-config YAML] [--kind KIND] [--name NAME] [--config JSON]",
-		Short: "Copy an executable into the plugin directory",
-		Long: "Copy FILE to trunkline-plugin-KIND-NAME in the plugin directory DIR (plugins.dir in the server's configuration),\n" +
-			"and print the lines for the configuration. Before that, check the permissions, start the copy, and compare its\n" +
-			"kind and name. An existing file is replaced atomically; both hashes are printed.\n\n" +
+		Use:   "install FILE [--data DIR] [--dir DIR] [--write-config YAML] [--kind KIND] [--name NAME] [--config JSON]",
+		Short: "Install a plugin on this machine",
+		Long: "Copy a partitioner or a storage plugin into the data directory of a broker on this machine, and reload that broker.\n" +
+			"--data has the same default as for the server. The command first checks the permissions, starts the copy, and compares\n" +
+			"its kind and name. If the broker refuses the new version, the old one stays. Run the command on each broker.\n\n" +
+			"--config gives the plugin its configuration, unless the broker's file has one. Without it, the last one stays.\n\n" +
+			"--dir and --write-config take precedence over --data, work for all kinds of plugins, and reload nothing. --dir copies\n" +
+			"FILE into that directory (plugins.dir in the server's configuration), and prints the lines for the configuration.\n" +
 			"--write-config writes the hashes, and the value of --config, into the server's configuration file YAML instead.\n" +
 			"DIR then defaults to plugins.dir in that file. Other options and comments are preserved, but empty lines may be removed.",
-		Example:            "  trunkline plugin install trunkline-plugin-partitioner-mine --write-config trunkline.yaml",
+		Example:            "  trunkline plugin install trunkline-plugin-partitioner-mine --data /var/lib/trunkline",
 		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("install"), ValidArgsFunction: completeKind,
+	}, {
+		Use: "rollback [KIND/NAME] [--data DIR]", Short: "Return to the version before the last installation on this machine",
+		Long: "Return a plugin in the data directory of a broker on this machine to the version before its last installation, and\n" +
+			"reload that broker. Without KIND/NAME, take the plugin that was installed last. Only one earlier version is kept.",
+		Example:            "  trunkline plugin rollback partitioner/mine --data /var/lib/trunkline",
+		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("rollback"), ValidArgsFunction: s.completePlugin,
 	}}
 }
 
@@ -62,7 +72,7 @@ func (s *commands) byServer(command string) func(*cobra.Command, []string) error
 		args, named := withoutServer(args)
 		s.JSON = s.JSON || shell.AsksJSON(args) // the flags behind the command are the server's to read
 		args = slices.DeleteFunc(args, func(arg string) bool { return arg == "--json" })
-		if len(args) == 0 {
+		if len(args) == 0 && command != "rollback" {
 			return shell.Usage("no file is named; use %s", cmd.UseLine())
 		}
 		if s.JSON {
@@ -111,7 +121,7 @@ func FindServer() (string, error) {
 	}
 	program, err := exec.LookPath(serverProgram)
 	if err != nil {
-		return "", errors.Join(fmt.Errorf("%s is needed to test plugins, but is neither beside this program nor in PATH", serverProgram), err)
+		return "", errors.Join(fmt.Errorf("%s is needed for the files of plugins, but is neither beside this program nor in PATH", serverProgram), err)
 	}
 	return program, nil
 }

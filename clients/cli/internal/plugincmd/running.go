@@ -18,21 +18,24 @@ import (
 
 // runningCommands returns the commands that ask a server about its plugins.
 func (s *commands) runningCommands() []*cobra.Command {
-	var all bool
+	var options reloadOptions
 	reload := &cobra.Command{
 		Use: "reload KIND/NAME", Short: "Restart a plugin", Args: s.pluginArg, ValidArgsFunction: s.completePlugin,
 		Long: "Reload the configuration of third-party plugins, and replace the plugin's process on the connected broker. If a new\n" +
 			"partitioner would move record keys to other partitions, it is rejected and the old process keeps running. With --all,\n" +
 			"the command reloads one broker at a time, and stops at the first failure. It skips brokers that are down, because they\n" +
-			"load their plugins when they start.",
+			"load their plugins when they start.\n\n" +
+			"A changed configuration of a partitioner needs --accept-reorder if one of its topics has records. All running brokers\n" +
+			"must have it in their files, and all of them then use it.",
 		Example: "  trunkline plugin reload partitioner/prefix --all",
 		RunE: s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
-			return s.reload(ctx, c, args[0], all)
+			return s.reload(ctx, c, args[0], options)
 		}),
 	}
-	reload.Flags().BoolVar(&all, "all", false, "reload on all brokers of the cluster")
+	reload.Flags().BoolVar(&options.all, "all", false, "reload on all brokers of the cluster")
+	reload.Flags().BoolVar(&options.acceptReorder, "accept-reorder", false, "let a changed configuration of a partitioner move keys to other partitions")
 	return []*cobra.Command{{
-		Use: "ls", Short: "List the server's plugins, and where brokers differ", Args: shell.ArgCount(0, 0), RunE: s.Connected(s.list),
+		Use: "ls", Short: "List the server's plugins, and which brokers have which version", Args: shell.ArgCount(0, 0), RunE: s.Connected(s.list),
 	}, {
 		Use: "info KIND/NAME", Short: "Describe a plugin and its process", Args: s.pluginArg, RunE: s.Connected(s.info), ValidArgsFunction: s.completePlugin,
 	}, reload}
@@ -73,13 +76,14 @@ func (s *commands) list(ctx context.Context, c *trunkline.Client, _ []string) er
 	}
 	if s.JSON {
 		return s.PrintJSON(struct {
-			Plugins []trunkline.Plugin `json:"plugins"`
+			Plugins  []trunkline.Plugin `json:"plugins"`
+			Versions []version          `json:"versions,omitempty"`
 			comparison
-		}{plugins, found})
+		}{plugins, versionsOf(found.brokers), found})
 	}
 	s.Printer().Plugins(plugins)
-	s.printComparison(found)
-	return nil
+	defer s.printComparison(found)
+	return s.printVersions(versionsOf(found.brokers))
 }
 
 // onBroker is a plugin of one broker.
@@ -148,13 +152,23 @@ type reloaded struct {
 	LeftOut  []int32 `json:"left_out,omitempty"`
 }
 
-func (s *commands) reload(ctx context.Context, c *trunkline.Client, name string, all bool) error {
+type reloadOptions struct{ all, acceptReorder bool }
+
+func (s *commands) reload(ctx context.Context, c *trunkline.Client, name string, o reloadOptions) error {
+	if o.acceptReorder {
+		if err := c.ReloadPluginAcceptingReorder(ctx, name); err != nil {
+			return err
+		}
+		if !s.JSON {
+			s.Printer().Linef("the topics of %s have the configuration from the file", name)
+		}
+	}
 	brokers, err := members(ctx, c)
 	if err != nil {
 		return err
 	}
-	if all && len(brokers) > 0 {
-		return s.reloadAll(ctx, c, name, brokers)
+	if o.all && len(brokers) > 0 {
+		return s.reloadAll(ctx, c, name, brokers, o)
 	}
 	if err := c.ReloadPlugin(ctx, name); err != nil {
 		return err
@@ -183,14 +197,14 @@ func (s *commands) reload(ctx context.Context, c *trunkline.Client, name string,
 	return err
 }
 
-func (s *commands) reloadAll(ctx context.Context, c *trunkline.Client, name string, brokers []trunkline.ClusterBroker) (failure error) {
+func (s *commands) reloadAll(ctx context.Context, c *trunkline.Client, name string, brokers []trunkline.ClusterBroker, o reloadOptions) (failure error) {
 	var result reloaded
 	for _, b := range brokers {
 		outcome := "reloaded"
 		switch {
 		case failure != nil:
 			outcome, result.LeftOut = "left out", append(result.LeftOut, b.ID)
-		case b.State == "down" && !b.Registered:
+		case b.State == "down" && (!b.Registered || o.acceptReorder): // it finds an accepted configuration also without a restart
 			outcome, result.LeftOut = "left out, because it is down; it reads its plugins when it starts", append(result.LeftOut, b.ID)
 		default:
 			if err := c.ReloadPluginAt(ctx, b.ID, name); err != nil {

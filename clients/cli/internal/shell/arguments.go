@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-
 	"github.com/spf13/cobra"
 
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -177,7 +177,7 @@ func ReadSettings(list []string) (map[string]string, error) {
 	settings := make(map[string]string)
 	for _, s := range list {
 		key, value, ok := strings.Cut(s, "=")
-		if !ok || key == "" || value == "" {
+		if !ok || key == "" || value == "" && !strings.HasPrefix(key, partitioning.Prefix) {
 			return nil, fmt.Errorf("--set %q is not key=value", s)
 		}
 		if _, twice := settings[key]; twice {

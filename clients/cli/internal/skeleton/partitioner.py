@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A partitioner for Trunkline. Change the function partition, and Config if it needs settings.
+"""A partitioner for Trunkline. Change the function partition, and the code above it for settings.
 
 Then run trunkline plugin test and trunkline plugin install on this file. A plugin is one file:
 modules beside it are not installed. The interpreter in the first line needs grpcio and protobuf.
@@ -16,7 +16,7 @@ import traceback
 import zlib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
+from typing import Any, NoReturn
 
 NAME = "example"
 VERSION = "1.0.0"
@@ -33,6 +33,22 @@ class Config:
     def __post_init__(self) -> None:
         if not self.separator:
             raise ValueError("separator is empty")
+
+
+def with_settings(config: Config, settings: dict[str, str]) -> Config:
+    """Return the configuration for a topic with the settings partitioner.NAME=VALUE.
+
+    The result is kept, so this is the place to parse a table. An exception refuses the settings,
+    and the user sees its text.
+    """
+    for name in settings:
+        if name != "separator":
+            raise ValueError(f"the setting {name} is unknown; there is only separator")
+    return dataclasses.replace(config, separator=settings["separator"])
+
+
+def check_topic(partitions: int, topic: str, config: Config) -> None:
+    """Raise an exception to refuse a topic, for example because it has too few partitions."""
 
 
 def partition(key: bytes, partitions: int, topic: str, config: Config) -> int:
@@ -60,6 +76,8 @@ except ImportError as missing:
 PROTOCOL_VERSION = 1
 PARTITIONS_MAX = 2048
 MESSAGE_BYTES_MAX = 32 << 20
+CACHE_BYTES_MAX = 128 << 20  # above this size of the topics' settings, the oldest are forgotten
+REASON_LENGTH_MAX = 500
 SERVING = 1
 
 # The messages of partitioner.proto, of gRPC's health service and of google.rpc. Fields are
@@ -67,10 +85,13 @@ SERVING = 1
 MESSAGES = {
     "Empty": "",
     "DescribeResponse": "name:string version:string",
-    "PlanRequest": "topic:string partitions:int32",
-    "PlanResponse": "kind:string partitions:int32",
-    "AssignRequest": "id:uint64 topic:string partitions:int32 keys:bytes lengths:[]uint32",
-    "AssignResponse": "id:uint64 partitions:[]uint32 error:string",
+    "ConfigureRequest": "settings_id:string settings:[]bytes",
+    "Setting": "name:string value:string",
+    "PlanRequest": "topic:string partitions:int32 settings_id:string",
+    "PlanResponse": "kind:string partitions:int32 settings_id:string",
+    "AssignRequest": "id:uint64 topic:string partitions:int32 keys:bytes lengths:[]uint32 "
+    "settings_id:string",
+    "AssignResponse": "id:uint64 partitions:[]uint32 error:string late:bool settings_id:string",
     "HealthCheckResponse": "status:int32",
     "Status": "code:int32 message:string details:[]bytes",
     "Any": "type_url:string value:bytes",
@@ -99,40 +120,69 @@ class Service:
 
     def __init__(self, config: Config) -> None:
         self.config = config
+        self.configured: dict[str, tuple[Config, int]] = {}  # with their sizes, by settings_id
+        self.configured_bytes = 0
+        self.configuring = threading.Lock()
         self.ended = threading.Event()
 
     def describe(self, request: Any, context: grpc.ServicerContext) -> Any:
         return pb["DescribeResponse"](name=NAME, version=VERSION)
 
+    def configure(self, request: Any, context: grpc.ServicerContext) -> Any:
+        settings = {s.name: s.value for s in map(pb["Setting"].FromString, request.settings)}
+        with self.configuring:
+            if request.settings_id in self.configured:
+                return pb["Empty"]()
+            try:
+                config = with_settings(self.config, settings)
+            except Exception as error:
+                refuse(context, error)
+            size = request.ByteSize() + 1024
+            self.configured_bytes += size
+            while self.configured_bytes > CACHE_BYTES_MAX:
+                self.configured_bytes -= self.configured.pop(next(iter(self.configured)))[1]
+            self.configured[request.settings_id] = config, size
+        return pb["Empty"]()
+
+    def config_for(self, request: Any) -> Config | None:
+        """Return None if the settings are unknown. A response without their id asks for them."""
+        if not request.settings_id:
+            return self.config
+        return self.configured.get(request.settings_id, (None, 0))[0]
+
     def plan(self, request: Any, context: grpc.ServicerContext) -> Any:
-        if not 1 <= request.partitions <= PARTITIONS_MAX:
-            code = grpc.StatusCode.FAILED_PRECONDITION
-            text = f"{request.partitions} partitions are not between 1 and {PARTITIONS_MAX}"
-            info = encode(pb["ErrorInfo"](reason="REFUSED", domain="trunkline.partitioner"))
-            detail = pb["Any"](type_url="type.googleapis.com/google.rpc.ErrorInfo", value=info)
-            status = pb["Status"](code=code.value[0], message=text, details=[encode(detail)])
-            context.set_trailing_metadata((("grpc-status-details-bin", encode(status)),))
-            context.abort(code, text)
-        return pb["PlanResponse"](kind="called", partitions=request.partitions)
+        count, config = request.partitions, self.config_for(request)
+        if config is None:
+            return pb["PlanResponse"]()
+        try:
+            if not 1 <= count <= PARTITIONS_MAX:
+                raise ValueError(f"{count} partitions are not between 1 and {PARTITIONS_MAX}")
+            check_topic(count, request.topic, config)
+        except Exception as error:
+            refuse(context, error)
+        return pb["PlanResponse"](kind="called", partitions=count, settings_id=request.settings_id)
 
     def assign(self, requests: Iterator[Any], context: grpc.ServicerContext) -> Iterator[Any]:
         for request in requests:
             yield self.answer(request)
 
     def answer(self, request: Any) -> Any:
+        config = self.config_for(request)
+        if config is None:
+            return pb["AssignResponse"](id=request.id)
         keys, count, topic = request.keys, request.partitions, request.topic
         results, start = [], 0
         for length in request.lengths:
             key = keys[start : start + length]
             start += length
             try:
-                result = partition(key, count, topic, self.config)
+                result = partition(key, count, topic, config)
             except (Exception, SystemExit) as error:
                 return failure(request, key, f"raised {explain(error)}")
             if not isinstance(result, int) or not 0 <= result < count:
                 return failure(request, key, f"returned {result!r}, not an int in range({count})")
             results.append(int(result))  # protobuf refuses a bool
-        return pb["AssignResponse"](id=request.id, partitions=results)
+        return response(request, partitions=results)
 
     def check(self, request: Any, context: grpc.ServicerContext) -> Any:
         identity = {"kind": "partitioner", "name": NAME, "version": VERSION}
@@ -149,6 +199,7 @@ class Service:
         services: dict[str, dict[str, Any]] = {
             "trunkline.partitioner.v1.Partitioner": {
                 "Describe": unary(self.describe, empty, encode),
+                "Configure": unary(self.configure, pb["ConfigureRequest"].FromString, encode),
                 "Plan": unary(self.plan, pb["PlanRequest"].FromString, encode),
                 "Assign": stream(self.assign, pb["AssignRequest"].FromString, encode),
             },
@@ -162,10 +213,25 @@ def encode(message: Any) -> bytes:
     return bytes(message.SerializeToString())
 
 
+def refuse(context: grpc.ServicerContext, error: Exception) -> NoReturn:
+    """End a call with the status that the server reports as a permanent error."""
+    code = grpc.StatusCode.FAILED_PRECONDITION
+    text = (str(error) if type(error) is ValueError else explain(error))[:REASON_LENGTH_MAX]
+    info = encode(pb["ErrorInfo"](reason="REFUSED", domain="trunkline.partitioner"))
+    detail = pb["Any"](type_url="type.googleapis.com/google.rpc.ErrorInfo", value=info)
+    status = pb["Status"](code=code.value[0], message=text, details=[encode(detail)])
+    context.set_trailing_metadata((("grpc-status-details-bin", encode(status)),))
+    context.abort(code, text)
+
+
+def response(request: Any, **outcome: Any) -> Any:
+    return pb["AssignResponse"](id=request.id, settings_id=request.settings_id, **outcome)
+
+
 def failure(request: Any, key: bytes, what: str) -> Any:
     text = f"partition() for the key {key[:40]!r} {what}"
     log.error("%s", text)
-    return pb["AssignResponse"](id=request.id, error=text)
+    return response(request, error=text)
 
 
 def explain(error: BaseException) -> str:

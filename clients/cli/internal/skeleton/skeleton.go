@@ -164,7 +164,8 @@ func (p *Plugin) use() string {
 		return fmt.Sprintf("A server whose configuration says `metadata: %s` keeps its topics there. Choose it before there are any: none are carried over.",
 			p.Name)
 	}
-	return fmt.Sprintf("To use it, create a topic with `%s=%s`.", p.Kind, p.Name)
+	return fmt.Sprintf("Without `--dir`, the command installs it in the data directory, and reloads the server there.\n"+
+		"To use it, create a topic with `%s=%s`.", p.Kind, p.Name)
 }
 
 // modPath is a path as go.mod takes it.

@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/admin/doctor"
 	"github.com/trunkline-mq/trunkline/internal/admin/table"
 	"github.com/trunkline-mq/trunkline/internal/admin/words"
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/topicsetting"
 )
@@ -27,11 +28,11 @@ func Command(sh *shell.Shell) *cobra.Command {
 	cs := &commands{shell: sh}
 	topic := shell.Parent("topic", "Create, list, show, change, copy, trim, compact and delete topics")
 	var config trunkline.TopicConfig
-	var settings []string
+	var settings, files []string
 	var store string
 	var replicas int
 	create := &cobra.Command{
-		Use:   "create NAME [--partitions N] [--replicas N] [--storage NAME] [--set key=value]…",
+		Use:   "create NAME [--partitions N] [--replicas N] [--storage NAME] [--set key=value]… [--set-file key=FILE]…",
 		Short: "Create a topic",
 		Long:  "Create a topic. --set accepts these settings:\n\n" + topicsetting.Help(100),
 		Args:  shell.OnlyName,
@@ -46,7 +47,7 @@ func Command(sh *shell.Shell) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			config.Settings, err = shell.ReadSettings(settings)
+			config.Settings, err = readSettings(settings, files)
 			return err
 		},
 		RunE: cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
@@ -57,6 +58,7 @@ func Command(sh *shell.Shell) *cobra.Command {
 	create.Flags().IntVar(&replicas, "replicas", 0, "replication factor `N`; default is 3, and 1 until there are three brokers")
 	create.Flags().StringVar(&store, "storage", "", "storage plugin `NAME`: filelog, memory or archive; cannot be changed later; default is filelog")
 	create.Flags().StringArrayVar(&settings, "set", nil, "a setting, `key=value`, as listed above; repeatable")
+	declareSetFile(create, &files)
 	completeSetFlag(create, true)
 	create.DisableFlagsInUseLine = true
 	topic.AddCommand(create, cs.alterCommand(), cs.trimCommand(), cs.compactCommand(),
@@ -70,11 +72,11 @@ func Command(sh *shell.Shell) *cobra.Command {
 }
 
 func (cs *commands) alterCommand() *cobra.Command {
-	var list []string
+	var list, files []string
 	var settings map[string]string
 	var partitions, replicas int
 	alter := &cobra.Command{
-		Use:               "alter NAME [--partitions N] [--replicas N] [--set key=value]…",
+		Use:               "alter NAME [--partitions N] [--replicas N] [--set key=value]… [--set-file key=FILE]…",
 		Short:             "Change settings, or add partitions or replicas",
 		Args:              shell.OnlyName,
 		ValidArgsFunction: cs.shell.CompleteTopics,
@@ -86,10 +88,10 @@ func (cs *commands) alterCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if len(list) == 0 {
+			if len(list)+len(files) == 0 {
 				return shell.Usage("name what to change with --set key=value or --partitions N")
 			}
-			settings, err = shell.ReadSettings(list)
+			settings, err = readSettings(list, files)
 			return err
 		},
 		RunE: cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
@@ -105,6 +107,7 @@ func (cs *commands) alterCommand() *cobra.Command {
 	alter.Flags().IntVar(&partitions, "partitions", 0, "grow the topic to `N` partitions")
 	alter.Flags().IntVar(&replicas, "replicas", 0, "change the replication factor to `N`")
 	alter.Flags().StringArrayVar(&list, "set", nil, "a setting, `key=value`; repeatable")
+	declareSetFile(alter, &files)
 	completeSetFlag(alter, false)
 	alter.DisableFlagsInUseLine = true
 	return alter
@@ -134,8 +137,12 @@ func addReplicas(cmd *cobra.Command, settings []string, replicas int) ([]string,
 func completeSetFlag(cmd *cobra.Command, fixed bool) {
 	_ = cmd.RegisterFlagCompletionFunc("set", func(_ *cobra.Command, _ []string, begun string) (keys []cobra.Completion, _ cobra.ShellCompDirective) {
 		for _, s := range topicsetting.All() {
-			if strings.HasPrefix(s.Key, begun) && (fixed || !s.Fixed) {
-				keys = append(keys, cobra.CompletionWithDesc(s.Key+"=", s.Effect))
+			start := s.Key + "="
+			if s.Key == topicsetting.PartitionerKeys {
+				start = partitioning.Prefix
+			}
+			if strings.HasPrefix(start, begun) && (fixed || !s.Fixed) {
+				keys = append(keys, cobra.CompletionWithDesc(start, s.Effect))
 			}
 		}
 		return keys, cobra.ShellCompDirectiveNoSpace | cobra.ShellCompDirectiveNoFileComp

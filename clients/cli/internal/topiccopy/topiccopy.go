@@ -168,6 +168,10 @@ func (c *Copy) prepare(ctx context.Context, source *trunkline.Topic) (later map[
 	keepReplicas := c.From.Info().Trunkline.Cluster == c.To.Info().Trunkline.Cluster
 	now, later := make(map[string]string), make(map[string]string)
 	for key, value := range source.Settings {
+		if _, isDigest := value.(map[string]any); isDigest {
+			return nil, fmt.Errorf("%s of topic %s is too large to be read back; first create %s with the same partitions and settings",
+				key, source.Name, c.Destination)
+		}
 		text := fmt.Sprint(value)
 		switch key {
 		case "partitions": // it has a field of its own

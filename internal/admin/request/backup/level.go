@@ -24,8 +24,10 @@ type RestoreCheck struct {
 	IsOpen bool `json:"open,omitempty"`
 }
 
-// NeedsLevel11 reports whether release 0.7.0 refuses the subjects of a topic.
-func (t *Topic) NeedsLevel11() bool { return setting.SubjectsNeedLevel11(t.Settings["subjects"]) }
+// NeedsLevel11 reports whether release 0.7.0 refuses the subjects of a topic, or the settings of its partitioner.
+func (t *Topic) NeedsLevel11() bool {
+	return setting.SubjectsNeedLevel11(t.Settings["subjects"]) || t.Settings[setting.PartitionerKey] != ""
+}
 
 // HasUndecided reports whether a log has records that release 0.7.0 would restore, although the run leaves them out.
 func (t *Topic) HasUndecided() bool {

@@ -56,7 +56,8 @@ type Placement struct {
 	Kind        string `json:"kind"` // of the topic's plan
 	Partitions  int32  `json:"partitions"`
 	Partitioner string `json:"partitioner,omitempty"`
-	Key         string `json:"key,omitempty"` // template
+	Reorders    int64  `json:"reorders,omitempty"` // see partition.Plan
+	Key         string `json:"key,omitempty"`      // template
 }
 
 // Export separates the records that an earlier version of the bridge may have handled from the later ones.

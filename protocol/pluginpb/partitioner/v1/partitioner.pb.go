@@ -112,17 +112,109 @@ func (x *DescribeResponse) GetVersion() string {
 	return ""
 }
 
-type PlanRequest struct {
+type ConfigureRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A digest of the settings.
+	SettingsId string `protobuf:"bytes,1,opt,name=settings_id,json=settingsId,proto3" json:"settings_id,omitempty"`
+	// The names lack the prefix "partitioner.". No value is empty.
+	Settings      map[string]string `protobuf:"bytes,2,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfigureRequest) Reset() {
+	*x = ConfigureRequest{}
+	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfigureRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfigureRequest) ProtoMessage() {}
+
+func (x *ConfigureRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfigureRequest.ProtoReflect.Descriptor instead.
+func (*ConfigureRequest) Descriptor() ([]byte, []int) {
+	return file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ConfigureRequest) GetSettingsId() string {
+	if x != nil {
+		return x.SettingsId
+	}
+	return ""
+}
+
+func (x *ConfigureRequest) GetSettings() map[string]string {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+type ConfigureResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Topic         string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
-	Partitions    int32                  `protobuf:"varint,2,opt,name=partitions,proto3" json:"partitions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfigureResponse) Reset() {
+	*x = ConfigureResponse{}
+	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfigureResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfigureResponse) ProtoMessage() {}
+
+func (x *ConfigureResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfigureResponse.ProtoReflect.Descriptor instead.
+func (*ConfigureResponse) Descriptor() ([]byte, []int) {
+	return file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDescGZIP(), []int{3}
+}
+
+type PlanRequest struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Topic      string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	Partitions int32                  `protobuf:"varint,2,opt,name=partitions,proto3" json:"partitions,omitempty"`
+	// The id of the topic's settings; empty if it has none.
+	SettingsId    string `protobuf:"bytes,3,opt,name=settings_id,json=settingsId,proto3" json:"settings_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PlanRequest) Reset() {
 	*x = PlanRequest{}
-	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[2]
+	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -134,7 +226,7 @@ func (x *PlanRequest) String() string {
 func (*PlanRequest) ProtoMessage() {}
 
 func (x *PlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[2]
+	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -147,7 +239,7 @@ func (x *PlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRequest.ProtoReflect.Descriptor instead.
 func (*PlanRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDescGZIP(), []int{2}
+	return file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PlanRequest) GetTopic() string {
@@ -164,19 +256,28 @@ func (x *PlanRequest) GetPartitions() int32 {
 	return 0
 }
 
+func (x *PlanRequest) GetSettingsId() string {
+	if x != nil {
+		return x.SettingsId
+	}
+	return ""
+}
+
 // PlanResponse is a plan without a version: the core numbers it when it commits it.
 type PlanResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "murmur2"
-	Kind          string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	Partitions    int32  `protobuf:"varint,2,opt,name=partitions,proto3" json:"partitions,omitempty"`
+	Kind       string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Partitions int32  `protobuf:"varint,2,opt,name=partitions,proto3" json:"partitions,omitempty"`
+	// The id of the settings that were applied.
+	SettingsId    string `protobuf:"bytes,3,opt,name=settings_id,json=settingsId,proto3" json:"settings_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PlanResponse) Reset() {
 	*x = PlanResponse{}
-	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[3]
+	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -188,7 +289,7 @@ func (x *PlanResponse) String() string {
 func (*PlanResponse) ProtoMessage() {}
 
 func (x *PlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[3]
+	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -201,7 +302,7 @@ func (x *PlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanResponse.ProtoReflect.Descriptor instead.
 func (*PlanResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDescGZIP(), []int{3}
+	return file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PlanResponse) GetKind() string {
@@ -218,6 +319,13 @@ func (x *PlanResponse) GetPartitions() int32 {
 	return 0
 }
 
+func (x *PlanResponse) GetSettingsId() string {
+	if x != nil {
+		return x.SettingsId
+	}
+	return ""
+}
+
 // AssignRequest is the keys of one write.
 type AssignRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -228,14 +336,16 @@ type AssignRequest struct {
 	// All keys, one after the other.
 	Keys []byte `protobuf:"bytes,4,opt,name=keys,proto3" json:"keys,omitempty"`
 	// How long each key is.
-	Lengths       []uint32 `protobuf:"varint,5,rep,packed,name=lengths,proto3" json:"lengths,omitempty"`
+	Lengths []uint32 `protobuf:"varint,5,rep,packed,name=lengths,proto3" json:"lengths,omitempty"`
+	// The id of the topic's settings; empty if it has none.
+	SettingsId    string `protobuf:"bytes,6,opt,name=settings_id,json=settingsId,proto3" json:"settings_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AssignRequest) Reset() {
 	*x = AssignRequest{}
-	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[4]
+	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -247,7 +357,7 @@ func (x *AssignRequest) String() string {
 func (*AssignRequest) ProtoMessage() {}
 
 func (x *AssignRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[4]
+	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -260,7 +370,7 @@ func (x *AssignRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignRequest.ProtoReflect.Descriptor instead.
 func (*AssignRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDescGZIP(), []int{4}
+	return file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AssignRequest) GetId() uint64 {
@@ -298,6 +408,13 @@ func (x *AssignRequest) GetLengths() []uint32 {
 	return nil
 }
 
+func (x *AssignRequest) GetSettingsId() string {
+	if x != nil {
+		return x.SettingsId
+	}
+	return ""
+}
+
 // AssignResponse has one partition for each key, in their order, or an error and none.
 type AssignResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -306,14 +423,16 @@ type AssignResponse struct {
 	// Why there is no answer; empty where there is one.
 	Error string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	// The error is that time ran out.
-	Late          bool `protobuf:"varint,4,opt,name=late,proto3" json:"late,omitempty"`
+	Late bool `protobuf:"varint,4,opt,name=late,proto3" json:"late,omitempty"`
+	// The id of the settings that were applied, also after an error.
+	SettingsId    string `protobuf:"bytes,5,opt,name=settings_id,json=settingsId,proto3" json:"settings_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AssignResponse) Reset() {
 	*x = AssignResponse{}
-	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[5]
+	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -325,7 +444,7 @@ func (x *AssignResponse) String() string {
 func (*AssignResponse) ProtoMessage() {}
 
 func (x *AssignResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[5]
+	mi := &file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -338,7 +457,7 @@ func (x *AssignResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignResponse.ProtoReflect.Descriptor instead.
 func (*AssignResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDescGZIP(), []int{5}
+	return file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AssignResponse) GetId() uint64 {
@@ -369,6 +488,13 @@ func (x *AssignResponse) GetLate() bool {
 	return false
 }
 
+func (x *AssignResponse) GetSettingsId() string {
+	if x != nil {
+		return x.SettingsId
+	}
+	return ""
+}
+
 var File_protocol_pluginpb_partitioner_v1_partitioner_proto protoreflect.FileDescriptor
 
 const file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDesc = "" +
@@ -377,17 +503,29 @@ const file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDesc = "" +
 	"\x0fDescribeRequest\"@\n" +
 	"\x10DescribeResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\tR\aversion\"C\n" +
+	"\aversion\x18\x02 \x01(\tR\aversion\"\xc6\x01\n" +
+	"\x10ConfigureRequest\x12\x1f\n" +
+	"\vsettings_id\x18\x01 \x01(\tR\n" +
+	"settingsId\x12T\n" +
+	"\bsettings\x18\x02 \x03(\v28.trunkline.partitioner.v1.ConfigureRequest.SettingsEntryR\bsettings\x1a;\n" +
+	"\rSettingsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x13\n" +
+	"\x11ConfigureResponse\"d\n" +
 	"\vPlanRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x02 \x01(\x05R\n" +
-	"partitions\"B\n" +
+	"partitions\x12\x1f\n" +
+	"\vsettings_id\x18\x03 \x01(\tR\n" +
+	"settingsId\"c\n" +
 	"\fPlanResponse\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x02 \x01(\x05R\n" +
-	"partitions\"\x83\x01\n" +
+	"partitions\x12\x1f\n" +
+	"\vsettings_id\x18\x03 \x01(\tR\n" +
+	"settingsId\"\xa4\x01\n" +
 	"\rAssignRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05topic\x18\x02 \x01(\tR\x05topic\x12\x1e\n" +
@@ -395,18 +533,23 @@ const file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDesc = "" +
 	"partitions\x18\x03 \x01(\x05R\n" +
 	"partitions\x12\x12\n" +
 	"\x04keys\x18\x04 \x01(\fR\x04keys\x12\x18\n" +
-	"\alengths\x18\x05 \x03(\rR\alengths\"j\n" +
+	"\alengths\x18\x05 \x03(\rR\alengths\x12\x1f\n" +
+	"\vsettings_id\x18\x06 \x01(\tR\n" +
+	"settingsId\"\x8b\x01\n" +
 	"\x0eAssignResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x02 \x03(\rR\n" +
 	"partitions\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x12\n" +
-	"\x04late\x18\x04 \x01(\bR\x04late2\xa8\x02\n" +
+	"\x04late\x18\x04 \x01(\bR\x04late\x12\x1f\n" +
+	"\vsettings_id\x18\x05 \x01(\tR\n" +
+	"settingsId2\x8e\x03\n" +
 	"\vPartitioner\x12a\n" +
 	"\bDescribe\x12).trunkline.partitioner.v1.DescribeRequest\x1a*.trunkline.partitioner.v1.DescribeResponse\x12U\n" +
 	"\x04Plan\x12%.trunkline.partitioner.v1.PlanRequest\x1a&.trunkline.partitioner.v1.PlanResponse\x12_\n" +
-	"\x06Assign\x12'.trunkline.partitioner.v1.AssignRequest\x1a(.trunkline.partitioner.v1.AssignResponse(\x010\x01BRZPgithub.com/trunkline-mq/trunkline/protocol/pluginpb/partitioner/v1;partitionerpbb\x06proto3"
+	"\x06Assign\x12'.trunkline.partitioner.v1.AssignRequest\x1a(.trunkline.partitioner.v1.AssignResponse(\x010\x01\x12d\n" +
+	"\tConfigure\x12*.trunkline.partitioner.v1.ConfigureRequest\x1a+.trunkline.partitioner.v1.ConfigureResponseBRZPgithub.com/trunkline-mq/trunkline/protocol/pluginpb/partitioner/v1;partitionerpbb\x06proto3"
 
 var (
 	file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDescOnce sync.Once
@@ -420,27 +563,33 @@ func file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDescGZIP() []byt
 	return file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDescData
 }
 
-var file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_protocol_pluginpb_partitioner_v1_partitioner_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_protocol_pluginpb_partitioner_v1_partitioner_proto_goTypes = []any{
-	(*DescribeRequest)(nil),  // 0: trunkline.partitioner.v1.DescribeRequest
-	(*DescribeResponse)(nil), // 1: trunkline.partitioner.v1.DescribeResponse
-	(*PlanRequest)(nil),      // 2: trunkline.partitioner.v1.PlanRequest
-	(*PlanResponse)(nil),     // 3: trunkline.partitioner.v1.PlanResponse
-	(*AssignRequest)(nil),    // 4: trunkline.partitioner.v1.AssignRequest
-	(*AssignResponse)(nil),   // 5: trunkline.partitioner.v1.AssignResponse
+	(*DescribeRequest)(nil),   // 0: trunkline.partitioner.v1.DescribeRequest
+	(*DescribeResponse)(nil),  // 1: trunkline.partitioner.v1.DescribeResponse
+	(*ConfigureRequest)(nil),  // 2: trunkline.partitioner.v1.ConfigureRequest
+	(*ConfigureResponse)(nil), // 3: trunkline.partitioner.v1.ConfigureResponse
+	(*PlanRequest)(nil),       // 4: trunkline.partitioner.v1.PlanRequest
+	(*PlanResponse)(nil),      // 5: trunkline.partitioner.v1.PlanResponse
+	(*AssignRequest)(nil),     // 6: trunkline.partitioner.v1.AssignRequest
+	(*AssignResponse)(nil),    // 7: trunkline.partitioner.v1.AssignResponse
+	nil,                       // 8: trunkline.partitioner.v1.ConfigureRequest.SettingsEntry
 }
 var file_protocol_pluginpb_partitioner_v1_partitioner_proto_depIdxs = []int32{
-	0, // 0: trunkline.partitioner.v1.Partitioner.Describe:input_type -> trunkline.partitioner.v1.DescribeRequest
-	2, // 1: trunkline.partitioner.v1.Partitioner.Plan:input_type -> trunkline.partitioner.v1.PlanRequest
-	4, // 2: trunkline.partitioner.v1.Partitioner.Assign:input_type -> trunkline.partitioner.v1.AssignRequest
-	1, // 3: trunkline.partitioner.v1.Partitioner.Describe:output_type -> trunkline.partitioner.v1.DescribeResponse
-	3, // 4: trunkline.partitioner.v1.Partitioner.Plan:output_type -> trunkline.partitioner.v1.PlanResponse
-	5, // 5: trunkline.partitioner.v1.Partitioner.Assign:output_type -> trunkline.partitioner.v1.AssignResponse
-	3, // [3:6] is the sub-list for method output_type
-	0, // [0:3] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	8, // 0: trunkline.partitioner.v1.ConfigureRequest.settings:type_name -> trunkline.partitioner.v1.ConfigureRequest.SettingsEntry
+	0, // 1: trunkline.partitioner.v1.Partitioner.Describe:input_type -> trunkline.partitioner.v1.DescribeRequest
+	4, // 2: trunkline.partitioner.v1.Partitioner.Plan:input_type -> trunkline.partitioner.v1.PlanRequest
+	6, // 3: trunkline.partitioner.v1.Partitioner.Assign:input_type -> trunkline.partitioner.v1.AssignRequest
+	2, // 4: trunkline.partitioner.v1.Partitioner.Configure:input_type -> trunkline.partitioner.v1.ConfigureRequest
+	1, // 5: trunkline.partitioner.v1.Partitioner.Describe:output_type -> trunkline.partitioner.v1.DescribeResponse
+	5, // 6: trunkline.partitioner.v1.Partitioner.Plan:output_type -> trunkline.partitioner.v1.PlanResponse
+	7, // 7: trunkline.partitioner.v1.Partitioner.Assign:output_type -> trunkline.partitioner.v1.AssignResponse
+	3, // 8: trunkline.partitioner.v1.Partitioner.Configure:output_type -> trunkline.partitioner.v1.ConfigureResponse
+	5, // [5:9] is the sub-list for method output_type
+	1, // [1:5] is the sub-list for method input_type
+	1, // [1:1] is the sub-list for extension type_name
+	1, // [1:1] is the sub-list for extension extendee
+	0, // [0:1] is the sub-list for field type_name
 }
 
 func init() { file_protocol_pluginpb_partitioner_v1_partitioner_proto_init() }
@@ -454,7 +603,7 @@ func file_protocol_pluginpb_partitioner_v1_partitioner_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDesc), len(file_protocol_pluginpb_partitioner_v1_partitioner_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

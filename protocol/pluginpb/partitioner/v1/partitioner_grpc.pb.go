@@ -22,9 +22,10 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Partitioner_Describe_FullMethodName = "/trunkline.partitioner.v1.Partitioner/Describe"
-	Partitioner_Plan_FullMethodName     = "/trunkline.partitioner.v1.Partitioner/Plan"
-	Partitioner_Assign_FullMethodName   = "/trunkline.partitioner.v1.Partitioner/Assign"
+	Partitioner_Describe_FullMethodName  = "/trunkline.partitioner.v1.Partitioner/Describe"
+	Partitioner_Plan_FullMethodName      = "/trunkline.partitioner.v1.Partitioner/Plan"
+	Partitioner_Assign_FullMethodName    = "/trunkline.partitioner.v1.Partitioner/Assign"
+	Partitioner_Configure_FullMethodName = "/trunkline.partitioner.v1.Partitioner/Configure"
 )
 
 // PartitionerClient is the client API for Partitioner service.
@@ -38,6 +39,10 @@ type PartitionerClient interface {
 	// Assign chooses for many keys at once. A stream carries many requests, several at a time; each is answered once, in
 	// any order. A plugin whose plans are never of kind "called" answers UNIMPLEMENTED.
 	Assign(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AssignRequest, AssignResponse], error)
+	// Configure hands over the settings of a topic, which the other calls name only by their id. The plugin may forget
+	// them at any time: the caller configures it whenever a response does not repeat the settings_id of its request, and
+	// then sends that request again. A plugin without settings answers UNIMPLEMENTED.
+	Configure(ctx context.Context, in *ConfigureRequest, opts ...grpc.CallOption) (*ConfigureResponse, error)
 }
 
 type partitionerClient struct {
@@ -81,6 +86,16 @@ func (c *partitionerClient) Assign(ctx context.Context, opts ...grpc.CallOption)
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Partitioner_AssignClient = grpc.BidiStreamingClient[AssignRequest, AssignResponse]
 
+func (c *partitionerClient) Configure(ctx context.Context, in *ConfigureRequest, opts ...grpc.CallOption) (*ConfigureResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ConfigureResponse)
+	err := c.cc.Invoke(ctx, Partitioner_Configure_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // PartitionerServer is the server API for Partitioner service.
 // All implementations must embed UnimplementedPartitionerServer
 // for forward compatibility.
@@ -92,6 +107,10 @@ type PartitionerServer interface {
 	// Assign chooses for many keys at once. A stream carries many requests, several at a time; each is answered once, in
 	// any order. A plugin whose plans are never of kind "called" answers UNIMPLEMENTED.
 	Assign(grpc.BidiStreamingServer[AssignRequest, AssignResponse]) error
+	// Configure hands over the settings of a topic, which the other calls name only by their id. The plugin may forget
+	// them at any time: the caller configures it whenever a response does not repeat the settings_id of its request, and
+	// then sends that request again. A plugin without settings answers UNIMPLEMENTED.
+	Configure(context.Context, *ConfigureRequest) (*ConfigureResponse, error)
 	mustEmbedUnimplementedPartitionerServer()
 }
 
@@ -110,6 +129,9 @@ func (UnimplementedPartitionerServer) Plan(context.Context, *PlanRequest) (*Plan
 }
 func (UnimplementedPartitionerServer) Assign(grpc.BidiStreamingServer[AssignRequest, AssignResponse]) error {
 	return status.Error(codes.Unimplemented, "method Assign not implemented")
+}
+func (UnimplementedPartitionerServer) Configure(context.Context, *ConfigureRequest) (*ConfigureResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Configure not implemented")
 }
 func (UnimplementedPartitionerServer) mustEmbedUnimplementedPartitionerServer() {}
 func (UnimplementedPartitionerServer) testEmbeddedByValue()                     {}
@@ -175,6 +197,24 @@ func _Partitioner_Assign_Handler(srv interface{}, stream grpc.ServerStream) erro
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Partitioner_AssignServer = grpc.BidiStreamingServer[AssignRequest, AssignResponse]
 
+func _Partitioner_Configure_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ConfigureRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PartitionerServer).Configure(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Partitioner_Configure_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PartitionerServer).Configure(ctx, req.(*ConfigureRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Partitioner_ServiceDesc is the grpc.ServiceDesc for Partitioner service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -189,6 +229,10 @@ var Partitioner_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Plan",
 			Handler:    _Partitioner_Plan_Handler,
+		},
+		{
+			MethodName: "Configure",
+			Handler:    _Partitioner_Configure_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -63,6 +63,7 @@ func Changed(meta *catalog.Topic, c *bridging.Change) ([]bridging.Flow, error) {
 // placementBytes returns a size that grows only with the texts of a placement.
 func placementBytes(p bridging.Placement) int {
 	p.Partitions = 0
+	p.Reorders = 0
 	text, _ := json.Marshal(p) // texts and numbers: this cannot fail
 	return len(text)
 }

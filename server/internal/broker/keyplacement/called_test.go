@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/internal/system/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
@@ -33,7 +34,7 @@ const partitions = 64
 // process returns one that has the digests of a file, and answers by a function.
 func process(file string, of func(key []byte) uint32) *pluginpool.Process {
 	return &pluginpool.Process{Digests: catalog.Digests{File: file},
-		Assign: func(_ context.Context, _ time.Time, r partitioner.AssignRequest, to []partition.ID) error {
+		Assign: func(_ context.Context, _ time.Time, _ partitioning.Settings, r partitioner.AssignRequest, to []partition.ID) error {
 			for i, key := range r.Keys.All() {
 				to[i] = partition.ID(of(key) % partitions)
 			}
@@ -103,7 +104,7 @@ func (c *cluster) meta() *catalog.Topic {
 func (b *broker) restart(p *pluginpool.Process) {
 	b.stop()
 	b.process, b.set = p, New(b, b.data, slog.New(slog.DiscardHandler))
-	b.topic = b.set.Serve(b.meta())
+	b.topic = b.set.Serve(b.meta(), partitioning.Settings{})
 	ctx, cancel := context.WithCancel(context.Background())
 	var saver sync.WaitGroup
 	files := &b.set.files
@@ -112,8 +113,10 @@ func (b *broker) restart(p *pluginpool.Process) {
 }
 
 func (*broker) Name() string                                       { return "this broker" }
-func (b *broker) Partitioner(string) (Plugin, bool)                { return b, b.process != nil }
+func (b *broker) Partitioner(pluginpool.ConfigID) (Plugin, bool)   { return b, b.process != nil }
 func (b *broker) Metadata(context.Context) (metadata.Store, error) { return b.store, nil }
+func (*broker) Use([]pluginpool.ConfigID)                          {}
+func (*broker) Keep(string)                                        {}
 func (*broker) Blame(error)                                        {}
 
 func (b *broker) StoredKeys(context.Context, string) ([]Entry, bool) { return b.stored, true }
@@ -150,7 +153,7 @@ func (b *broker) want(key string, reason error) {
 	got, want := []partition.ID{0}, []partition.ID{partition.None}
 	err := b.topic.Assign(b.t.Context(), time.Now(), &keys, got)
 	if reason == nil {
-		_ = b.process.Assign(b.t.Context(), time.Now(), b.topic.request(&keys), want)
+		_ = b.process.Assign(b.t.Context(), time.Now(), partitioning.Settings{}, b.topic.request(&keys), want)
 	}
 	if got[0] != want[0] || keys.Len() != 1 || (err == nil) != (reason == nil) ||
 		err != nil && (!errors.Is(err, reason) || err.Code != errcode.PartitionerUnavailable) {
@@ -177,6 +180,48 @@ func TestRestartedProcessBecomesReferenceOnlyWithSameAnswers(t *testing.T) {
 	b.set.Review(t.Context(), "")
 	if got := c.meta().Reference.File; got != "v2" {
 		t.Errorf("the reference is %s", got)
+	}
+}
+
+func TestSampleDoesNotVouchForAnotherConfiguration(t *testing.T) {
+	c := newCluster(t, "v1", process("v1", upTo(":")))
+	b := c.brokers[0]
+	b.want("plain", nil)
+	other := process("v1", upTo("/"))
+	other.Digests.Config = "slash"
+	b.restart(other)
+	b.set.Review(t.Context(), "")
+	b.want("plain", errOtherConfig)
+
+	renamed := process("v1", upTo(":")) // as after a change of the cluster secret
+	renamed.Digests.Config = "new digest"
+	renamed.FormerConfigs = []string{""}
+	b.restart(renamed)
+	b.set.Review(t.Context(), "")
+	b.want("plain", nil)
+	if got := c.meta().Reference.Config; got != "new digest" {
+		t.Errorf("the reference has the configuration %q", got)
+	}
+}
+
+func TestKeysOfAnEarlierLineageCheckTheNextVersion(t *testing.T) {
+	for _, isDown := range []bool{false, true} {
+		old := process("v1", upTo(":"))
+		c := newCluster(t, "v1", old)
+		b := c.brokers[0]
+		b.want("anna:cart", nil)
+		meta := c.meta()
+		meta.Reference.Since++
+		if err := catalog.Update(t.Context(), c.store, meta); err != nil {
+			t.Fatal(err)
+		}
+		if isDown {
+			b.restart(old)
+		}
+		b.set.Serve(meta, partitioning.Settings{})
+		if err := b.set.Vet(t.Context(), "p", old, process("v2", upTo("/"))); !errors.Is(err, errMoves) {
+			t.Errorf("down: %t: %v", isDown, err)
+		}
 	}
 }
 
@@ -241,7 +286,7 @@ func TestTopicOfAnEarlierVersionGetsAReferenceAndASampleFromItsLogs(t *testing.T
 	b := c.brokers[0]
 	c.stored = []Entry{{Key: []byte("anna:cart")}}
 	b.set.Review(t.Context(), "")
-	if got := c.meta().Reference.File; got != "v1" || b.set.Serve(c.meta()) != b.topic {
+	if got := c.meta().Reference.File; got != "v1" || b.set.Serve(c.meta(), partitioning.Settings{}) != b.topic {
 		t.Errorf("the reference is %q, or the sample has ended", got)
 	}
 	b.restart(process("slash", upTo("/")))

@@ -4,6 +4,7 @@
 // A topic stores the digests of a file and a configuration: its reference. Each broker keeps a sample of placed keys
 // with their partitions in its data directory, and exchanges it with the others. Every process of the plugin must match
 // the sample. One with other digests is also checked by a broker that has the reference's, as long as there is one.
+// The sample can vouch for another file, but never for another configuration or other settings: those begin a new lineage.
 //
 // # A partitioner is called
 //

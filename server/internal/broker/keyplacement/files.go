@@ -41,23 +41,22 @@ type files struct {
 
 func (f *files) path(id string) string { return filepath.Join(f.data.Path, samplesDir, id) }
 
-// load returns the stored sample of a lineage, which may be empty.
-func (f *files) load(l Lineage) ([]Entry, error) {
-	text, err := vfs.ReadFile(f.data.FS, f.path(l.ID))
+// load returns the stored sample of a topic, which may be empty or belong to an earlier lineage.
+func (f *files) load(id string) (stored sampleFile, _ error) {
+	text, err := vfs.ReadFile(f.data.FS, f.path(id))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
+		return stored, nil
 	}
-	var stored sampleFile
 	if err == nil {
 		err = json.Unmarshal(text, &stored)
 	}
 	if err == nil && stored.Format != sampleFormat {
 		err = fmt.Errorf("it has format %d", stored.Format)
 	}
-	if err != nil || stored.Lineage != l {
-		return nil, err
+	if err != nil {
+		return sampleFile{}, err
 	}
-	return stored.Keys, nil
+	return stored, nil
 }
 
 // saveLater returns a channel that is closed after the next attempt to save a sample.

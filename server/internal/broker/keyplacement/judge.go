@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/partitioner"
+	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -19,6 +21,8 @@ var (
 	errMoves    = errors.New("it would move keys")
 	errUnsteady = errors.New("it gives different partitions for the same key")
 	errUnproven = errors.New("its file or configuration has changed, and there are no answers to compare")
+
+	errOtherConfig = errors.New("the topic has not accepted its configuration")
 )
 
 // verdict holds the result of checking one process against the current reference.
@@ -100,10 +104,12 @@ func (t *Topic) amend(p *pluginpool.Process, change func(*verdict)) {
 
 // takeOver makes the digests of a process the reference, if it has matched the sample and no broker has the present
 // ones. A minority of the brokers may be silent if there is a sample, or if a reload has replaced the reference's process.
+// No sample can vouch for another configuration.
 func (t *Topic) takeOver(ctx context.Context, p *pluginpool.Process, v verdict) (tried bool) {
 	t.mu.Lock()
 	sampled, reloaded := len(t.sample.entries) > 0, t.successor == p.Digests
-	due := !v.trusted && len(v.witnesses) == 0 && !t.damaged && (len(v.silent) == 0 || 2*len(v.silent) < v.brokers && (sampled || reloaded))
+	hasConfig := p.HasConfigOf(t.reference)
+	due := hasConfig && !v.trusted && len(v.witnesses) == 0 && !t.damaged && (len(v.silent) == 0 || 2*len(v.silent) < v.brokers && (sampled || reloaded))
 	t.mu.Unlock()
 	if due && !sampled && t.Since == 0 { // all samples may be lost; the logs have only records of this lineage
 		stored, ok := t.set.host.StoredKeys(ctx, t.Name)
@@ -129,12 +135,21 @@ func split(entries []Entry) (keys partition.Keys, at []partition.ID) {
 	return keys, at
 }
 
-// compare returns errMoves unless a process gives some answers.
+// compare returns errMoves unless a process accepts the topic's settings and gives some answers.
 func (t *Topic) compare(ctx context.Context, until time.Time, p *pluginpool.Process, answers []Entry) error {
+	if !t.settings.IsEmpty() {
+		_, err := p.Plan(ctx, t.settings, partitioner.PlanRequest{Topic: t.Name, Partitions: t.Partitions})
+		if refusal, ok := errors.AsType[*partitionerrpc.Refusal](err); ok {
+			return fmt.Errorf("%w, because it refuses the topic's settings: %s", errMoves, refusal.Reason)
+		}
+		if err != nil {
+			return err
+		}
+	}
 	keys, want := split(answers)
 	got := make([]partition.ID, len(want))
 	if len(want) > 0 {
-		if err := p.Assign(ctx, until, t.request(&keys), got); err != nil {
+		if err := p.Assign(ctx, until, t.settings, t.request(&keys), got); err != nil {
 			return err
 		}
 	}
@@ -163,8 +178,8 @@ func (t *Topic) refuse(p *pluginpool.Process, why error) error {
 	}
 	t.trusted.CompareAndSwap(p, nil)
 	t.mu.Unlock()
-	if plugin := t.plugin.Load(); first && plugin != nil {
-		(*plugin).Blame(fmt.Errorf("topic %s: %w", t.Name, why))
+	if plugin, err := t.findPlugin(); first && err == nil {
+		plugin.Blame(fmt.Errorf("topic %s: %w", t.Name, why))
 	}
 	return why
 }
@@ -214,11 +229,11 @@ func (t *Topic) confirm(ctx context.Context, c call, v verdict) (confirmed bool,
 			}
 			return true, nil
 		}
-		if err = t.unproven(v); again || err == nil && len(v.witnesses) == 0 {
+		if err = t.unproven(c.Process, v); again || err == nil && len(v.witnesses) == 0 {
 			return false, err
 		}
 		v, err = t.judge(ctx, c.until, c.Process, true)
-		if err == nil && t.unproven(v) != nil && t.takeOver(ctx, c.Process, v) {
+		if err == nil && t.unproven(c.Process, v) != nil && t.takeOver(ctx, c.Process, v) {
 			v, err = t.judge(ctx, c.until, c.Process, false)
 		}
 		if err != nil || v.trusted {
@@ -227,11 +242,13 @@ func (t *Topic) confirm(ctx context.Context, c call, v verdict) (confirmed bool,
 	}
 }
 
-// unproven returns errUnproven if there is no sample.
-func (t *Topic) unproven(v verdict) error {
+// unproven returns why a process may not place keys without a witness: it has another configuration, or there is no sample.
+func (t *Topic) unproven(p *pluginpool.Process, v verdict) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch away := slices.Concat(v.silent, v.witnesses); {
+	case !p.HasConfigOf(t.reference):
+		return errOtherConfig
 	case len(t.sample.entries) > 0:
 		return nil
 	case len(away) > 0:

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/internal/system/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
@@ -29,8 +30,10 @@ type Host interface {
 	Name() string
 	// Flag returns the arguments with which the command line client asks this broker, or "".
 	Flag() string
-	// Partitioner starts a plugin if necessary. It returns false if the broker lacks it.
-	Partitioner(name string) (Plugin, bool)
+	// Partitioner is pluginpool.Pool.Partitioner. It returns false if the broker lacks the plugin.
+	Partitioner(id pluginpool.ConfigID) (Plugin, bool)
+	// Use is pluginpool.Pool.Use.
+	Use(ids []pluginpool.ConfigID)
 	// Others returns the incarnations of all other brokers by their ids, and 0 for those that cannot be reached.
 	Others() map[int32]int64
 	// Ask has another broker call Set.Answer.
@@ -45,6 +48,7 @@ type Host interface {
 type Plugin interface {
 	Call(ctx context.Context, until time.Time, f func(*pluginpool.Process) error) error
 	Blame(err error)
+	Keep(digest string)
 }
 
 // Lineage is a sequence of plans of one topic under which no key may move.
@@ -81,7 +85,7 @@ func New(h Host, data *datadir.Dir, log *slog.Logger) *Set {
 }
 
 // Serve returns the Topic for a version of a topic, or nil if its plan is stated. Calls for one topic must not overlap.
-func (s *Set) Serve(meta *catalog.Topic) *Topic {
+func (s *Set) Serve(meta *catalog.Topic, settings partitioning.Settings) *Topic {
 	if meta.Plan.Kind != partition.KindCalled {
 		s.Drop(meta.ID)
 		return nil
@@ -89,22 +93,38 @@ func (s *Set) Serve(meta *catalog.Topic) *Topic {
 	l := LineageOf(meta)
 	t := s.find(l)
 	if t == nil {
-		t = &Topic{Lineage: l, set: s, merges: 1, told: make(map[int32]told)}
+		t = &Topic{Lineage: l, settings: settings, set: s, merges: 1, told: make(map[int32]told)}
 		t.spare.New = func() any { return new([]partition.ID) }
-		stored, err := s.files.load(l)
-		if t.sample.merge(stored, l.Partitions); err != nil {
-			t.damaged = true
-			s.log.Warn("the sample of keys cannot be read, and begins again", "topic", l.Name, "file", s.files.path(l.ID), "err", err)
-		} else if len(stored) == 0 {
-			s.files.removeLater(l.ID) // that of an earlier lineage
-		}
-		_, _ = t.findPlugin() // so that it starts before the first publish
+		s.begin(t)
 	}
 	t.follow(meta)
+	if plugin, err := t.findPlugin(); err == nil { // so it starts before the first publish
+		plugin.Keep(pluginpool.ConfigOf(meta.Reference.Digests))
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.topics[l.ID] = t
 	return t
+}
+
+// begin gives a new Topic its stored sample, or else the keys of its earlier lineage.
+func (s *Set) begin(t *Topic) {
+	stored, err := s.files.load(t.ID)
+	if err != nil {
+		t.damaged = true
+		s.log.Warn("the sample of keys cannot be read, and begins again", "topic", t.Name, "file", s.files.path(t.ID), "err", err)
+	}
+	s.mu.Lock()
+	earlier := s.topics[t.ID]
+	s.mu.Unlock()
+	switch {
+	case stored.Lineage == t.Lineage:
+		t.sample.merge(stored.Keys, t.Partitions)
+	case earlier != nil:
+		t.inherited = earlier.SampledKeys()
+	default:
+		t.inherited = keysOf(stored.Keys)
+	}
 }
 
 func (s *Set) find(l Lineage) *Topic {
@@ -171,7 +191,11 @@ func (s *Set) ask(ctx context.Context, broker int32, q Question) (Answer, error)
 
 // Answer answers another broker. That may serve a newer or older plan than this one.
 func (s *Set) Answer(ctx context.Context, q Question) (a Answer, _ error) {
-	if t := s.find(q.Lineage); t != nil && q.Keys == nil {
+	t := s.find(q.Lineage)
+	if t == nil { // its settings are not known here
+		return Answer{Unsure: true}, nil
+	}
+	if q.Keys == nil {
 		t.merge(q.Sample)
 		t.mu.Lock()
 		a.Sample, a.Unsure = slices.Clone(t.sample.entries), t.damaged
@@ -180,7 +204,7 @@ func (s *Set) Answer(ctx context.Context, q Question) (a Answer, _ error) {
 	if q.Digests == (catalog.Digests{}) {
 		return a, nil
 	}
-	plugin, ok := s.host.Partitioner(q.Partitioner)
+	plugin, ok := s.host.Partitioner(pluginpool.ConfigID{Partitioner: q.Partitioner, Digest: q.Digests.Config})
 	if !ok {
 		return a, nil
 	}
@@ -190,7 +214,7 @@ func (s *Set) Answer(ctx context.Context, q Question) (a Answer, _ error) {
 			return nil
 		}
 		a.Partitions = make([]partition.ID, q.Keys.Len())
-		return p.Assign(ctx, until, q.request(q.Keys), a.Partitions)
+		return p.Assign(ctx, until, t.settings, q.request(q.Keys), a.Partitions)
 	})
 	if a.Unsure = a.Unsure || errors.Is(err, pluginpool.ErrNotUpYet); q.Keys == nil {
 		return a, nil
@@ -210,6 +234,7 @@ func (s *Set) Run(ctx context.Context) error {
 		select {
 		case <-tick:
 			tick = backoff.NextTick(reviewEvery)
+			s.reportConfigs()
 			s.Review(ctx, "")
 		case <-s.due:
 		case <-ctx.Done():
@@ -217,6 +242,15 @@ func (s *Set) Run(ctx context.Context) error {
 		}
 		s.sendSamples(ctx)
 	}
+}
+
+// reportConfigs passes the configurations that the topics name to the host.
+func (s *Set) reportConfigs() {
+	named := make(map[pluginpool.ConfigID]bool)
+	for _, t := range s.all() {
+		named[t.config()] = true
+	}
+	s.host.Use(slices.Collect(maps.Keys(named)))
 }
 
 // told identifies the sample that was last sent to one incarnation of another broker.
@@ -268,7 +302,10 @@ func (s *Set) each(partitioner string, f func(*Topic) error) error {
 // Review judges the running process of a partitioner, or those of all, and gives topics of earlier versions a reference.
 func (s *Set) Review(ctx context.Context, partitioner string) {
 	_ = s.each(partitioner, func(t *Topic) error {
-		return t.withRunning(ctx, func(p *pluginpool.Process) error { return t.review(ctx, p, partitioner != "") })
+		return t.withRunning(ctx, func(p *pluginpool.Process) error {
+			defer t.placeInherited(ctx, p)
+			return t.review(ctx, p, partitioner != "")
+		})
 	}) // Problems reports the results
 }
 
@@ -282,16 +319,20 @@ func (t *Topic) withRunning(ctx context.Context, f func(*pluginpool.Process) err
 }
 
 // Vet returns an error unless the new process of a reload matches the samples of all brokers. It passes over a topic
-// whose sample is worthless, because the old process has contradicted itself. old is nil if none was running.
+// with another configuration, and one whose sample is worthless, because the old process has contradicted itself. old is nil
+// if none was running.
 func (s *Set) Vet(ctx context.Context, partitioner string, old, next *pluginpool.Process) error {
 	return s.each(partitioner, func(t *Topic) error {
 		t.mu.Lock()
-		same, unsteady := t.reference == next.Digests, errors.Is(t.verdict.refusal, errUnsteady)
+		reference, unsteady := t.reference, errors.Is(t.verdict.refusal, errUnsteady)
 		t.mu.Unlock()
-		if unsteady {
+		if unsteady || !next.HasConfigOf(reference) {
 			return nil
 		}
-		if !same {
+		if old != nil {
+			t.placeInherited(ctx, old)
+		}
+		if reference != next.Digests {
 			t.survey(ctx, catalog.Digests{})
 		}
 		err := t.compare(ctx, time.Now().Add(askTime), next, t.entries())
@@ -305,7 +346,7 @@ func (s *Set) Vet(ctx context.Context, partitioner string, old, next *pluginpool
 		}
 		return errcode.Wrap(errcode.PluginNotReplaced, err,
 			fmt.Sprintf("the new process of partitioner/%s is not used for topic %s: %v", partitioner, t.Name, err),
-			"restore its file and configuration; to move keys, install it under another name and alter the topic to that with accept_reorder=true")
+			"keep the previous version; to move keys, let the new version depend on a setting, and alter the topic with accept_reorder=true")
 	})
 }
 
@@ -322,7 +363,7 @@ func (s *Set) Problems() (missing, refusing []string) {
 				return nil
 			}
 			if refusal = v.refusal; refusal == nil && !v.at.IsZero() && len(v.witnesses) == 0 {
-				refusal = t.unproven(v)
+				refusal = t.unproven(p, v)
 			}
 			return nil
 		})

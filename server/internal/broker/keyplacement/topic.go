@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
@@ -24,16 +25,17 @@ import (
 // allocates a megabyte for each message above 32 KiB.
 type Topic struct {
 	Lineage
-	set     *Set
-	plugin  atomic.Pointer[Plugin]             // nil: this broker has lacked it so far
-	trusted atomic.Pointer[pluginpool.Process] // it has the reference's digests, and has matched the sample
-	spare   sync.Pool                          // holds *[]partition.ID
-	told    map[int32]told                     // by broker; used only by Set.Run
+	settings partitioning.Settings
+	set      *Set
+	trusted  atomic.Pointer[pluginpool.Process] // it has the reference's digests, and has matched the sample
+	spare    sync.Pool                          // holds *[]partition.ID
+	told     map[int32]told                     // by broker; used only by Set.Run
 
 	mu        sync.Mutex
 	reference catalog.Digests
 	version   metadata.Version // of the topic, for reference
 	sample    sample
+	inherited [][]byte        // the keys of the earlier lineage's sample, until placeInherited has placed them
 	damaged   bool            // the stored sample could not be read, and no process has been trusted since
 	added     uint64          // counts the changes of the sample by this broker
 	merges    uint64          // counts those by other brokers, from 1
@@ -59,7 +61,7 @@ func (t *Topic) Assign(ctx context.Context, until time.Time, keys *partition.Key
 	switch {
 	case plugin == nil:
 		hint = t.remedy("to another partitioner")
-	case errors.Is(err, errMoves) || errors.Is(err, errUnsteady) || errors.Is(err, errUnproven):
+	case errors.Is(err, errMoves) || errors.Is(err, errUnsteady) || errors.Is(err, errUnproven) || errors.Is(err, errOtherConfig):
 		hint = t.remedy("at this broker" + t.set.host.Flag())
 	case ctx.Err() == nil && !isAbsence(err):
 		plugin.Blame(fmt.Errorf("topic %s: %w", t.Name, err))
@@ -79,16 +81,19 @@ func isAbsence(err error) bool {
 	return errors.Is(err, pluginpool.ErrNoPartitioner) || errors.Is(err, partitionerrpc.ErrUnavailable) || errors.Is(err, partitionerrpc.ErrDeadline)
 }
 
-// findPlugin starts the plugin if necessary. A reload may have added it since the last call.
+// config names the partitioner and the configuration of the reference.
+func (t *Topic) config() pluginpool.ConfigID {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return pluginpool.ConfigID{Partitioner: t.Partitioner, Digest: pluginpool.ConfigOf(t.reference)}
+}
+
+// findPlugin starts the plugin if necessary.
 func (t *Topic) findPlugin() (Plugin, error) {
-	if p := t.plugin.Load(); p != nil {
-		return *p, nil
-	}
-	p, ok := t.set.host.Partitioner(t.Partitioner)
+	p, ok := t.set.host.Partitioner(t.config())
 	if !ok {
 		return nil, fmt.Errorf("%s lacks partitioner/%s", t.set.host.Name(), t.Partitioner)
 	}
-	t.plugin.Store(&p)
 	return p, nil
 }
 
@@ -141,7 +146,7 @@ func (t *Topic) ask(ctx context.Context, c call) error {
 	defer t.spare.Put(spare)
 	*spare = slices.Grow((*spare)[:0], n+2)[:n+2]
 	got := *spare
-	err := p.Assign(ctx, c.until, t.request(keys), got)
+	err := p.Assign(ctx, c.until, t.settings, t.request(keys), got)
 	keys.Blob, keys.Lengths = keys.Blob[:blob], keys.Lengths[:n]
 	switch {
 	case err != nil:
@@ -206,6 +211,40 @@ func (t *Topic) entries() []Entry {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.Clone(t.sample.entries)
+}
+
+// SampledKeys returns the keys of the sample, and those that are about to enter it.
+func (t *Topic) SampledKeys() [][]byte {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return append(keysOf(t.sample.entries), t.inherited...)
+}
+
+func keysOf(entries []Entry) (keys [][]byte) {
+	for _, e := range entries {
+		keys = append(keys, e.Key)
+	}
+	return keys
+}
+
+// placeInherited adds the keys of the earlier lineage to the sample, if a process is trusted. Otherwise nothing would check a
+// new version of the plugin until the next publishes.
+func (t *Topic) placeInherited(ctx context.Context, p *pluginpool.Process) {
+	var keys partition.Keys
+	t.mu.Lock()
+	for _, key := range t.inherited[:min(len(t.inherited), sampleKeysMax)] {
+		keys.Append(key)
+	}
+	t.mu.Unlock()
+	if keys.Len() == 0 || !t.Agrees(ctx, p) {
+		return
+	}
+	err := t.assign(ctx, call{p, time.Now().Add(askTime), &keys, make([]partition.ID, keys.Len())})
+	if !isAbsence(err) { // the new settings may refuse some of these keys
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.inherited = nil
+	}
 }
 
 // merge adds the sample of another broker. If that has new keys, the process is checked again.

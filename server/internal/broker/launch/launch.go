@@ -7,6 +7,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/host"
@@ -52,6 +53,7 @@ type Spec struct {
 	Kind, Name string
 	Config     []byte
 	Executable func() (*host.Executable, error) // nil: the plugin is part of the server's program
+	Slot       int
 	Overlap    bool
 	OnUp       func(ctx context.Context, inst *Instance) error
 	OnDown     func(inst *Instance, err error)
@@ -79,7 +81,8 @@ type Instance struct {
 
 // Partitioner is the client of a partitioner plugin. partitionerrpc.Client documents the methods.
 type Partitioner interface {
-	partitioner.Partitioner
-	AssignWithin(ctx context.Context, limit time.Duration, r partitioner.AssignRequest, to []partition.ID) error
+	Describe(ctx context.Context) (partitioner.Description, error)
+	PlanWith(ctx context.Context, s partitioning.Settings, r partitioner.PlanRequest) (partition.Plan, error)
+	AssignWith(ctx context.Context, limit time.Duration, s partitioning.Settings, r partitioner.AssignRequest, to []partition.ID) error
 	Close() error
 }

@@ -46,7 +46,7 @@ func (p *Processes) Supervise(spec Spec, o host.Options) Supervisor {
 	c := &child{spec: spec, data: p.data, instances: make(map[*host.Instance]*Instance)}
 	process := host.Spec{
 		Kind: spec.Kind, Name: spec.Name, Config: spec.Config, Executable: spec.Executable, Overlap: spec.Overlap,
-		RunDir: p.runDir, OnUp: c.up, OnDown: c.down, OnFault: spec.OnFault,
+		RunDir: p.runDir, Slot: spec.Slot, OnUp: c.up, OnDown: c.down, OnFault: spec.OnFault,
 	}
 	if spec.Executable == nil {
 		process.Command = []string{p.program, "plugin", spec.Kind, spec.Name}

@@ -9,11 +9,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/internal/system/fairtimeout"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -28,13 +28,21 @@ func shippedPartitioners() []string {
 	return []string{"crc32", "fnv1a", "jump", DefaultPartitioner, "roundrobin", "sticky"}
 }
 
-// Partitioner is one partitioner plugin.
+// Partitioner is a partitioner plugin with one configuration.
 type Partitioner struct {
 	runner
 	name    string
+	config  configuration
+	slot    int // see launch.Spec
 	pool    *Pool
+	process slot
 	current current[*partitionerInstance]
 	failure atomic.Pointer[error] // why the last start has failed; nil: it has not
+
+	neededAt  time.Time     // when it was last handed out; guarded by Pool.mu
+	isRefused bool          // a reload has started it, and no reload has succeeded; guarded by Pool.mu
+	reloading atomic.Int32  // the number of reloads in progress
+	stopped   chan struct{} // closed when the pool has dropped it
 
 	instancesMu sync.Mutex
 	instances   []*partitionerInstance // processes in use: one, and two during a reload
@@ -43,8 +51,18 @@ type Partitioner struct {
 // Process is one process of a partitioner.
 type Process struct {
 	Digests catalog.Digests
+	// FormerConfigs has the digests of the same configuration under earlier cluster secrets.
+	FormerConfigs []string
+	// Plan requests a plan.
+	Plan func(ctx context.Context, s partitioning.Settings, r partitioner.PlanRequest) (partition.Plan, error)
 	// Assign stores the partition of the i-th key in to[i]. It waits for the answer until a time, and at least briefly.
-	Assign func(ctx context.Context, until time.Time, r partitioner.AssignRequest, to []partition.ID) error
+	Assign func(ctx context.Context, until time.Time, s partitioning.Settings, r partitioner.AssignRequest, to []partition.ID) error
+}
+
+// HasConfigOf reports whether the process has the configuration of a topic with a reference, which may be zero.
+func (p *Process) HasConfigOf(reference catalog.Digests) bool {
+	digest := ConfigOf(reference)
+	return digest == AnyConfig || digest == p.Digests.Config || slices.Contains(p.FormerConfigs, digest)
 }
 
 // partitionerInstance is a running process of a partitioner.
@@ -56,41 +74,52 @@ type partitionerInstance struct {
 	timeouts atomic.Int32 // calls in a row that were not answered in time
 }
 
-// Partitioner returns the partitioner with this name, and starts it if needed. It does not wait for the start.
-func (p *Pool) Partitioner(name string) (*Partitioner, *errcode.Error) {
-	if err := p.known(KindPartitioner, "partitioner", name); err != nil {
-		return nil, err
+// newPartitionerLocked adds a partitioner that does not run yet. The first one of a name is listed.
+func (p *Pool) newPartitionerLocked(name string, config configuration) *Partitioner {
+	one := &Partitioner{name: name, config: config, pool: p, stopped: make(chan struct{})}
+	p.partitioners.all = append(p.partitioners.all, one)
+	if p.partitioners.listed[name] == nil {
+		p.listLocked(one)
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	one := p.partitioners[name]
-	if one == nil {
-		one = p.newPartitionerLocked(name)
-		p.spawn(one.run)
+	if !IsShipped(KindPartitioner, name) {
+		p.partitioners.slots++
+		one.slot = p.partitioners.slots
 	}
-	return one, nil
-}
-
-func (p *Pool) newPartitionerLocked(name string) *Partitioner {
-	one := &Partitioner{name: name, pool: p}
 	one.runner = runner{
 		log: p.log.With("kind", KindPartitioner, "name", name), newSupervisor: one.newSupervisor, reloads: make(chan chan<- error),
 		setFault:  one.setFault,
 		supervise: func(ctx context.Context, sup launch.Supervisor) error { return sup.Run(ctx) },
 	}
 	one.renew()
-	p.partitioners[name] = one
 	return one
+}
+
+// runUntilStopped runs the plugin until ctx ends or the pool drops the partitioner.
+func (p *Partitioner) runUntilStopped(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel()
+	watcher.Go(func() {
+		select {
+		case <-p.stopped:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	return p.run(ctx)
 }
 
 // newSupervisor creates a supervisor, which has not started the plugin yet.
 func (p *Partitioner) newSupervisor() launch.Supervisor {
-	return p.pool.newSupervisor(KindPartitioner, p.name, launch.Spec{
+	return p.pool.supervise(launch.Spec{
+		Kind: KindPartitioner, Name: p.name, Config: p.config.text, Slot: p.slot,
 		OnUp: func(ctx context.Context, inst *launch.Instance) error {
 			up := &partitionerInstance{inst: inst, gone: make(chan struct{})}
-			up.Process = Process{Digests: catalog.Digests{File: "included"}, Assign: up.assign}
+			up.Process = Process{FormerConfigs: p.config.digests[1:], Plan: inst.Partitioner.PlanWith, Assign: up.assign}
+			up.Digests = catalog.Digests{File: "included"}
 			if exe := inst.Executable; exe != nil {
-				up.Digests = catalog.Digests{File: exe.SHA256, Config: p.pool.Digest(exe.Config)}
+				up.Digests = catalog.Digests{File: exe.SHA256, Config: p.Config()}
 			}
 			_, err := up.inst.Partitioner.Describe(ctx)
 			if old, replaces := p.current.now(); replaces && err == nil {
@@ -109,7 +138,7 @@ func (p *Partitioner) newSupervisor() launch.Supervisor {
 		Overlap: true,
 		OnDown:  p.down,
 		OnFault: p.setFault,
-	})
+	}, &p.process)
 }
 
 // setFault makes calls fail at once. With nil they wait for the next attempt.
@@ -212,7 +241,7 @@ const (
 var errHangs = fmt.Errorf("calls in a row: %w", partitionerrpc.ErrDeadline)
 
 // assign implements Process.Assign. It kills a process that hangs, so that it is restarted.
-func (up *partitionerInstance) assign(ctx context.Context, until time.Time, r partitioner.AssignRequest, to []partition.ID) error {
+func (up *partitionerInstance) assign(ctx context.Context, until time.Time, s partitioning.Settings, r partitioner.AssignRequest, to []partition.ID) error {
 	done := make(chan struct{})
 	defer close(done)
 	defer time.AfterFunc(lateTime, func() {
@@ -224,7 +253,7 @@ func (up *partitionerInstance) assign(ctx context.Context, until time.Time, r pa
 		}
 		up.inst.Kill(errHangs)
 	}).Stop()
-	err := up.inst.Partitioner.AssignWithin(ctx, max(time.Until(until), assignTimeLeast), r, to)
+	err := up.inst.Partitioner.AssignWith(ctx, max(time.Until(until), assignTimeLeast), s, r, to)
 	if !errors.Is(err, partitionerrpc.ErrDeadline) {
 		up.answers.Add(1)
 		up.timeouts.Store(0)
@@ -247,37 +276,4 @@ func (p *Partitioner) replace(ctx context.Context, first bool) error {
 		}
 	}
 	return p.Call(ctx, time.Now().Add(p.pool.Stretch(reloadTimeout)), func(next *Process) error { return p.pool.opt.Vet(ctx, p.name, nil, next) })
-}
-
-// planTime limits the wait for a partitioner's start and its plan.
-const planTime = 7 * time.Second
-
-// Plan requests a plan for a topic from a partitioner, and returns it with the process. The plan has no version yet.
-func (p *Pool) Plan(ctx context.Context, topic, by string, partitions int32) (plan partition.Plan, from *Process, _ error) {
-	one, fault := p.Partitioner(by)
-	if fault != nil {
-		if p.thirdParty.awaitsReload(KindPartitioner, by) {
-			fault.Hint = fmt.Sprintf("it was configured after the start, so run trunkline plugin reload partitioner/%s --all", errcode.Quote(by))
-		}
-		return plan, nil, fault
-	}
-	err := one.call(ctx, time.Now().Add(p.Stretch(planTime)), func(up *partitionerInstance) (err error) {
-		from = &up.Process
-		plan, err = up.inst.Partitioner.Plan(ctx, partitioner.PlanRequest{Topic: topic, Partitions: partitions})
-		return err
-	})
-	if err == nil && plan.Partitions != partitions {
-		err = fmt.Errorf("plan is for %d partitions", plan.Partitions)
-	}
-	if err == nil {
-		_, err = partition.NewEvaluator(plan)
-	}
-	if err != nil {
-		return plan, nil, errcode.Wrap(errcode.PartitionerUnavailable, err,
-			fmt.Sprintf("partitioner %s returned no plan for %s: %v", by, topic, err), advice(err, KindPartitioner, by, "nothing was changed; try again"))
-	}
-	if plan.Kind != by {
-		plan.Partitioner = by
-	}
-	return plan, from, nil
 }

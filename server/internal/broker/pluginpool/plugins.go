@@ -1,6 +1,7 @@
 package pluginpool
 
 import (
+	"cmp"
 	"context"
 	"crypto/pbkdf2"
 	"crypto/sha256"
@@ -86,6 +87,7 @@ func (p *Pool) state(kind, name string) Plugin {
 	}
 	configured, ok := p.thirdParty.inUse(kind, name)
 	one.Config, one.Shipped = configured.Config, !ok
+	one.Version = cmp.Or(one.Version, configured.Version)
 	return one
 }
 
@@ -124,7 +126,7 @@ const digestRounds = 100_000
 
 // Digest returns a digest of a configuration that is equal on all brokers of a cluster, or "" for an empty one.
 func (p *Pool) Digest(config []byte) string {
-	if len(config) == 0 || string(config) == "{}" {
+	if isEmptyConfig(config) {
 		return ""
 	}
 	known, ok := p.digests.Load(string(config))
@@ -150,7 +152,8 @@ func (p *Pool) known(kind, what, name string) *errcode.Error {
 	if slices.Contains(names, name) {
 		return nil
 	}
-	return errcode.New(errcode.BadSetting, fmt.Sprintf("there is no %s %q", what, name[:min(len(name), 64)]), "choose "+strings.Join(names, ", "))
+	return errcode.New(errcode.BadSetting, fmt.Sprintf("there is no %s %q", what, name[:min(len(name), 64)]),
+		"choose "+strings.Join(names, ", ")+", or install it with trunkline plugin install")
 }
 
 // runner returns the runner of a plugin, or nil for the metadata plugin and for a plugin that was never needed.
@@ -160,7 +163,7 @@ func (p *Pool) runner(kind, name string) *runner {
 	if s := p.stores[name]; s != nil && kind == KindStorage {
 		return &s.runner
 	}
-	if one := p.partitioners[name]; one != nil && kind == KindPartitioner {
+	if one := p.partitioners.listed[name]; one != nil && kind == KindPartitioner {
 		return &one.runner
 	}
 	for _, o := range p.optionals {
@@ -182,11 +185,18 @@ func (p *Pool) supervisor(kind, name string) launch.Supervisor {
 	return nil
 }
 
-// newSupervisor creates the supervisor of a shipped or third-party plugin.
+// newSupervisor creates the only supervisor of a shipped or third-party plugin.
 func (p *Pool) newSupervisor(kind, name string, s launch.Spec) launch.Supervisor {
 	s.Kind, s.Name = kind, name
-	if _, ok := p.thirdParty.get(kind, name); ok {
-		p.thirdParty.complete(pluginID{kind, name}, &s)
+	process := new(slot)
+	p.thirdParty.show(pluginID{kind, name}, process)
+	return p.supervise(s, process)
+}
+
+// supervise creates a supervisor. If the plugin is a third party's, it records the process in a slot.
+func (p *Pool) supervise(s launch.Spec, process *slot) launch.Supervisor {
+	if _, ok := p.thirdParty.get(s.Kind, s.Name); ok {
+		p.thirdParty.complete(&s, process)
 	} else if len(s.Config) == 0 {
 		s.Config, _ = json.Marshal(map[string]string{"data": p.opt.Data.Path}) // cannot fail: a map of strings
 	}
@@ -225,18 +235,19 @@ const reloadTimeout = 30 * time.Second
 // its directory for itself, and a metadata plugin needs a file or a session. So their old process is stopped first,
 // after the new executable was checked. An objects plugin starts first too, but its calls in progress fail. An auth
 // plugin is replaced like a partitioner.
-func (p *Pool) Reload(ctx context.Context, kind, name string) *errcode.Error {
-	if err := p.thirdParty.refresh(); err != nil {
-		return errcode.Wrap(errcode.BadSetting, err, fmt.Sprintf("the configuration has errors: %v", err), "nothing was changed; fix it, then try again")
+//
+// A partitioner with a changed configuration starts beside the old one. adopt then moves the topics to it, or refuses.
+func (p *Pool) Reload(ctx context.Context, kind, name string, adopt func(*Partitioner) error) *errcode.Error {
+	if fault := p.reread(); fault != nil {
+		return fault
 	}
 	if !slices.ContainsFunc(p.Plugins(), func(one Plugin) bool { return one.Kind == kind && one.Name == name }) {
 		return Unknown(kind, name)
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.Stretch(reloadTimeout))
 	defer cancel()
-	defer p.thirdParty.offer(pluginID{kind, name})()
-	if err := p.reload(ctx, kind, name); err != nil {
-		if refusal, ok := errors.AsType[*errcode.Error](err); ok && refusal.Code == errcode.PluginNotReplaced { // of Vet
+	if err := p.reload(ctx, kind, name, adopt); err != nil {
+		if refusal, ok := errors.AsType[*errcode.Error](err); ok && refusal.Code == errcode.PluginNotReplaced { // from Vet or adopt
 			return refusal
 		}
 		return errcode.Wrap(errcode.PluginNotReplaced, err,
@@ -244,6 +255,14 @@ func (p *Pool) Reload(ctx context.Context, kind, name string) *errcode.Error {
 	}
 	awaitStarted(ctx, p.supervisor(kind, name))
 	p.log.Info("plugin is replaced", "kind", kind, "name", name)
+	return nil
+}
+
+// reread reads the configuration of third-party plugins again.
+func (p *Pool) reread() *errcode.Error {
+	if err := p.thirdParty.refresh(); err != nil {
+		return errcode.Wrap(errcode.BadSetting, err, fmt.Sprintf("the configuration has errors: %v", err), "nothing was changed; fix it, then try again")
+	}
 	return nil
 }
 
@@ -256,7 +275,7 @@ func awaitStarted(ctx context.Context, s launch.Supervisor) {
 	}
 }
 
-func (p *Pool) reload(ctx context.Context, kind, name string) error {
+func (p *Pool) reload(ctx context.Context, kind, name string, adopt func(*Partitioner) error) error {
 	starts := p.supervisor(kind, name) == nil // the plugin was never needed; the calls below start it
 	switch kind {
 	case KindStorage:
@@ -270,11 +289,7 @@ func (p *Pool) reload(ctx context.Context, kind, name string) error {
 		}
 		return s.reload(ctx)
 	case KindPartitioner:
-		one, fault := p.Partitioner(name)
-		if fault != nil {
-			return fault
-		}
-		return one.replace(ctx, starts)
+		return p.reloadPartitioner(ctx, name, adopt)
 	case KindObjects, KindAuth:
 		return p.runner(kind, name).reload(ctx)
 	}

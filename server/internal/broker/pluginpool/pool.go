@@ -4,6 +4,12 @@
 //
 // A plugin that crashes is restarted. Callers either wait for it or get the reason why it does not run.
 //
+// # Configurations of partitioners
+//
+// A topic names the configuration of its called partitioner by a digest. The pool runs a process for each configuration that
+// a topic names (configs.go), and keeps these configurations in the data directory (accepted.go). So a change of the broker's
+// file has no effect until the topics name it, and each topic changes in one step for the whole cluster.
+//
 // # Stores
 //
 // Each topic names its store. store.go keeps one engine per store in use: the core's side of it. Partitions see only
@@ -28,6 +34,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/internal/system/fairtimeout"
+	"github.com/trunkline-mq/trunkline/internal/system/iolock"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
@@ -102,8 +109,12 @@ type Pool struct {
 
 	mu           sync.Mutex
 	stores       map[string]*store
-	partitioners map[string]*Partitioner
+	partitioners partitioners
 	digests      sync.Map // of configurations, by their text
+	accepted     acceptedConfigs
+
+	looking  iolock.Mutex
+	lookedAt map[string]time.Time // when lookFor last read the file, by partitioner; guarded by looking
 
 	cancel context.CancelCauseFunc
 	tasks  errgroup.Group
@@ -114,16 +125,17 @@ type Pool struct {
 func New(o Options) (*Pool, error) {
 	p := &Pool{
 		opt: o, log: o.Logger, instance: datadir.RandomID(), files: logdir.NewBudget(o.OpenFiles),
-		stores: make(map[string]*store), partitioners: make(map[string]*Partitioner),
+		stores: make(map[string]*store), partitioners: partitioners{listed: make(map[string]*Partitioner)},
+		lookedAt: make(map[string]time.Time),
 	}
 	p.thirdParty.read, p.thirdParty.ownHash = o.ThirdParty, sync.OnceValue(hashOwn)
-	p.thirdParty.files, p.thirdParty.accepted = make(map[pluginID]file), make(map[pluginID]ThirdPartyPlugin)
-	if err := p.thirdParty.refresh(); err != nil {
+	p.thirdParty.files = make(map[pluginID]file)
+	if err := errors.Join(p.thirdParty.refresh(), p.accepted.load(o.Data, p.log)); err != nil {
 		return nil, err
 	}
 	p.metadataSup = p.newMetadataSupervisor()
 	p.newStoreLocked(catalog.DefaultStore)
-	p.newPartitionerLocked(DefaultPartitioner)
+	p.newPartitionerLocked(DefaultPartitioner, configuration{digests: []string{""}})
 	if o.Objects != nil {
 		o.Objects.attach(p)
 	}
@@ -152,7 +164,7 @@ func (p *Pool) Start(ctx context.Context) error {
 	}
 	start(KindMetadata, p.metadataSup, p.metadataSup.Run)
 	for kind, r := range map[string]*runner{
-		KindStorage: &p.stores[catalog.DefaultStore].runner, KindPartitioner: &p.partitioners[DefaultPartitioner].runner,
+		KindStorage: &p.stores[catalog.DefaultStore].runner, KindPartitioner: &p.partitioners.listed[DefaultPartitioner].runner,
 	} {
 		sup := r.supervisor()
 		start(kind, sup, func(ctx context.Context) error { return r.supervise(ctx, sup) })

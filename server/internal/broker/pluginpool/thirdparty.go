@@ -9,10 +9,10 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
@@ -20,14 +20,15 @@ import (
 
 // ThirdParty lists the third-party plugins that may be started.
 type ThirdParty struct {
-	Dir   string                                 // directory of their executables; absolute
 	Named map[string]map[string]ThirdPartyPlugin // by kind and name
 }
 
 // ThirdPartyPlugin is the configuration of one plugin.
 type ThirdPartyPlugin struct {
-	SHA256 []string        // allowed hashes of the executable
-	Config json.RawMessage // a JSON object for the plugin; may be empty
+	Path    string          // the executable; absolute, or empty if the plugin has only a configuration
+	SHA256  []string        // allowed hashes of the executable
+	Version string          // what the executable reported at its installation; may be empty
+	Config  json.RawMessage // a JSON object for the plugin; may be empty
 }
 
 // thirdParty holds the third-party plugins of the last configuration that was read.
@@ -37,12 +38,12 @@ type thirdParty struct {
 
 	mu      sync.Mutex
 	config  ThirdParty
-	running map[pluginID]running // the running plugins
-	// accepted has the configuration of the last process of each partitioner, for its restarts.
-	accepted map[pluginID]ThirdPartyPlugin
-	offers   []pluginID        // of the reloads that are under way
-	files    map[pluginID]file // of the plugins, as they were found last
+	running map[pluginID]*slot // the processes that operators see
+	files   map[pluginID]file  // of the plugins, as they were found last
 }
+
+// slot has the running process of one supervisor, or nil.
+type slot = atomic.Pointer[running]
 
 type pluginID struct{ kind, name string }
 
@@ -86,21 +87,50 @@ func (t *thirdParty) inUse(kind, name string) (ThirdPartyPlugin, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p, ok := t.config.Named[kind][name]
-	if r, runs := t.running[pluginID{kind, name}]; runs {
+	if r := t.runningLocked(pluginID{kind, name}); r != nil {
 		p = r.config
 	}
 	return p, ok
 }
 
-// open opens the executable of a configured plugin and checks its hash. It also returns the plugin's configuration.
-func (t *thirdParty) open(id pluginID) (*host.Executable, ThirdPartyPlugin, error) {
-	t.mu.Lock()
-	dir, p := t.config.Dir, t.config.Named[id.kind][id.name]
-	if last, ok := t.accepted[id]; ok && len(p.SHA256) > 0 && !slices.Contains(t.offers, id) {
-		p.Config = last.Config
+func (t *thirdParty) runningLocked(id pluginID) *running {
+	if s := t.running[id]; s != nil {
+		return s.Load()
 	}
-	t.mu.Unlock()
-	exe, err := host.OpenExecutable(filepath.Join(dir, host.ExecutableName(id.kind, id.name)))
+	return nil
+}
+
+func (t *thirdParty) allRunningLocked() map[pluginID]*running {
+	all := make(map[pluginID]*running)
+	for id := range t.running {
+		if r := t.runningLocked(id); r != nil {
+			all[id] = r
+		}
+	}
+	return all
+}
+
+// show makes a slot the one that operators see for a plugin.
+func (t *thirdParty) show(id pluginID, s *slot) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.running == nil {
+		t.running = make(map[pluginID]*slot)
+	}
+	t.running[id] = s
+}
+
+// open opens the executable of a configured plugin and checks its hash. It also returns the plugin's configuration. That of a
+// partitioner is the parameter, because its processes keep their configuration.
+func (t *thirdParty) open(id pluginID, config []byte) (*host.Executable, ThirdPartyPlugin, error) {
+	p, _ := t.get(id.kind, id.name)
+	if p.Path == "" {
+		return nil, p, fmt.Errorf("%s/%s is not installed, and the configuration has no sha256 for it: %w", id.kind, id.name, host.ErrNoExecutable)
+	}
+	if id.kind == KindPartitioner {
+		p.Config = config
+	}
+	exe, err := host.OpenExecutable(p.Path)
 	if err != nil {
 		return nil, p, err
 	}
@@ -121,15 +151,15 @@ type file struct {
 // that has changed.
 func (t *thirdParty) inspect(id pluginID) (sha256 string, pinned bool) {
 	t.mu.Lock()
-	path, pins, known := filepath.Join(t.config.Dir, host.ExecutableName(id.kind, id.name)), t.config.Named[id.kind][id.name].SHA256, t.files[id]
+	configured, known := t.config.Named[id.kind][id.name], t.files[id]
 	t.mu.Unlock()
-	info, err := os.Stat(path)
+	info, err := os.Stat(configured.Path)
 	if err != nil {
 		return "", false
 	}
 	if known.sha256 == "" || !os.SameFile(info, known.info) || !info.ModTime().Equal(known.info.ModTime()) || info.Size() != known.info.Size() {
 		known = file{info: info}
-		if exe, err := host.OpenExecutable(path); err == nil {
+		if exe, err := host.OpenExecutable(configured.Path); err == nil {
 			known.sha256 = exe.SHA256
 			_ = exe.Close() // only its hash was needed
 		}
@@ -137,40 +167,14 @@ func (t *thirdParty) inspect(id pluginID) (sha256 string, pinned bool) {
 		t.files[id] = known
 		t.mu.Unlock()
 	}
-	return known.sha256, slices.ContainsFunc(pins, func(pin string) bool { return strings.EqualFold(pin, known.sha256) })
-}
-
-// up records a process that is ready.
-func (t *thirdParty) up(id pluginID, r running) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.running == nil {
-		t.running = make(map[pluginID]running)
-	}
-	if t.running[id] = r; id.kind == KindPartitioner {
-		t.accepted[id] = r.config
-	}
-}
-
-// offer makes the next starts of a plugin use the newest configuration. After the returned function they use the last
-// accepted one again, which may be that.
-func (t *thirdParty) offer(id pluginID) (end func()) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.offers = append(t.offers, id)
-	return func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		i := slices.Index(t.offers, id)
-		t.offers = slices.Delete(t.offers, i, i+1)
-	}
+	return known.sha256, slices.ContainsFunc(configured.SHA256, func(pin string) bool { return strings.EqualFold(pin, known.sha256) })
 }
 
 // Outdated describes the running plugins whose file or configuration has changed since their start.
 func (p *Pool) Outdated() (all []string) {
 	t := &p.thirdParty
 	t.mu.Lock()
-	running := maps.Clone(t.running)
+	running := t.allRunningLocked()
 	t.mu.Unlock()
 	if len(running) == 0 {
 		return nil
@@ -179,7 +183,7 @@ func (p *Pool) Outdated() (all []string) {
 	for id, r := range running {
 		if hash, _ := t.inspect(id); hash != r.inst.Executable.SHA256 {
 			all = append(all, fmt.Sprintf("%s/%s runs a different file than the one in its directory", id.kind, id.name))
-		} else if now, ok := next.Named[id.kind][id.name]; err == nil && (!ok || !bytes.Equal(now.Config, r.config.Config)) {
+		} else if now, ok := next.Named[id.kind][id.name]; err == nil && (!ok || !isSameConfig(now.Config, r.config.Config)) {
 			all = append(all, fmt.Sprintf("%s/%s runs with a different configuration than the one in the broker's file", id.kind, id.name))
 		}
 	}
@@ -197,36 +201,34 @@ func (t *thirdParty) awaitsReload(kind, name string) bool {
 	return ok
 }
 
-// down records that inst has ended. Another instance may already have replaced it.
-func (t *thirdParty) down(id pluginID, inst *launch.Instance) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.running[id].inst == inst {
-		delete(t.running, id)
-	}
-}
-
-// complete completes s for a third-party plugin, so that its running process is recorded.
-func (t *thirdParty) complete(id pluginID, s *launch.Spec) {
+// complete completes s for a third-party plugin, so that its running process is recorded in a slot.
+func (t *thirdParty) complete(s *launch.Spec, into *slot) {
+	id, config := pluginID{s.Kind, s.Name}, s.Config
 	var opened ThirdPartyPlugin // configuration of the newest start; used only by the supervisor's goroutine
 	s.Config = nil              // the executable brings its own configuration
 	s.Executable = func() (exe *host.Executable, err error) {
-		exe, opened, err = t.open(id)
+		exe, opened, err = t.open(id, config)
 		return exe, err
 	}
 	onUp, onDown := s.OnUp, s.OnDown
 	s.OnUp = func(ctx context.Context, inst *launch.Instance) error {
 		err := onUp(ctx, inst)
 		if err == nil {
-			t.up(id, running{inst, opened})
+			into.Store(&running{inst, opened})
 		}
 		return err
 	}
 	s.OnDown = func(inst *launch.Instance, err error) {
-		t.down(id, inst)
+		if r := into.Load(); r != nil && r.inst == inst { // otherwise another instance has replaced it
+			into.Store(nil)
+		}
 		onDown(inst, err)
 	}
 }
+
+func isEmptyConfig(config []byte) bool { return len(config) == 0 || string(config) == "{}" }
+
+func isSameConfig(a, b []byte) bool { return bytes.Equal(a, b) || isEmptyConfig(a) && isEmptyConfig(b) }
 
 // Change is a third-party plugin whose configuration differs from the one in use.
 type Change struct {
@@ -249,13 +251,13 @@ func (p *Pool) Changes(next ThirdParty) []Change {
 	for kind, named := range next.Named {
 		for name, p := range named {
 			now, known := t.config.Named[kind][name]
-			if r, ok := t.running[pluginID{kind, name}]; ok {
+			if r := t.runningLocked(pluginID{kind, name}); r != nil {
 				now = r.config
 			}
 			switch {
 			case !known:
 				all = append(all, Change{kind, name, "added"})
-			case !slices.Equal(now.SHA256, p.SHA256) || !bytes.Equal(now.Config, p.Config):
+			case !slices.Equal(now.SHA256, p.SHA256) || !isSameConfig(now.Config, p.Config):
 				all = append(all, Change{kind, name, "changed"})
 			}
 		}
@@ -265,7 +267,7 @@ func (p *Pool) Changes(next ThirdParty) []Change {
 			gone(kind, name)
 		}
 	}
-	for id := range t.running {
+	for id := range t.allRunningLocked() {
 		if _, known := t.config.Named[id.kind][id.name]; !known {
 			gone(id.kind, id.name)
 		}

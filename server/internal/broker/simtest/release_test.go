@@ -194,3 +194,15 @@ func TestClassicMemberJoinsAgainWhenItsTopicIsReplacedFromTheBucket(t *testing.T
 		askKafka(t, b, &kmsg.HeartbeatRequest{Group: "g", Generation: joined.Generation, MemberID: joined.MemberID}, kerr.UnknownMemberID)
 	})
 }
+
+func TestTakeoverPlacesKeysWithTheLastSettingsOfThePartitioner(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		bucket := membucket.New()
+		_, old := start(t, bucket, 1)
+		_, next := start(t, bucket, 1)
+		expect(t, old, "TOPIC CREATE t partitions=3 tier=on partitioner=jump partitioner.only=1", "+OK", "SEND t#k a", "t/1@0")
+		expect(t, next, "TIER ATTACH t", "attached")
+		expect(t, old, "TOPIC ALTER t partitioner.only=2 accept_reorder=true", "+OK", "TIER RELEASE t", `"released":true`)
+		expect(t, next, "TIER TAKEOVER t", "other settings for its partitioner", "SEND t#k b", "t/2@0")
+	})
+}

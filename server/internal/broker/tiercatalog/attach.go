@@ -11,6 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/admin/request"
 	"github.com/trunkline-mq/trunkline/internal/admin/request/bridging"
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 	"github.com/trunkline-mq/trunkline/internal/system/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/objects"
@@ -166,6 +167,21 @@ func (at *Attachments) follow(ctx context.Context, t *Served, source *Descriptio
 		return nil
 	}
 	return at.alterAttached(ctx, t, Change{Partitions: source.Partitions, AcceptReorder: true})
+}
+
+// followPartitioner adds the partitioner and its settings from the bucket, if the topic has others. So keys stay where the
+// former owner has put them last.
+func (c *Change) followPartitioner(t *Served, source *Description) error {
+	settings, fault := partitioning.Parse(source.Settings[setting.PartitionerKey])
+	if fault != nil {
+		return fault
+	}
+	if source.Plan.By() != t.Meta.Plan.By() || settings.ID() != t.Set.Partitioner.ID() {
+		c.Partitioner = source.Plan.By()
+		c.PartitionerSettings = settings
+		c.AcceptReorder = true
+	}
+	return nil
 }
 
 // subjectsBeyond returns patterns for the subjects that the records in the bucket may have, in addition to those that the

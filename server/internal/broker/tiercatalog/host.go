@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/internal/rules/sequence"
 	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
@@ -127,6 +128,8 @@ type Change struct {
 	Partitioner  string
 	Partitions   int32
 	Transactions bool
+
+	PartitionerSettings partitioning.Settings // applies only together with Partitioner
 
 	AcceptReorder bool // keys may move to other partitions
 	AcceptDelete  bool // tier=off may delete the uploaded records

@@ -85,6 +85,7 @@ func (at *Attachments) own(ctx context.Context, t *Served, a *attachment, plan t
 	}
 	last.State = func(m *catalog.Topic) {
 		m.Bridging = state
+		m.Plan.Reorders = max(m.Plan.Reorders, a.source.Plan.Reorders) // the positions of imports refer to it
 		m.Closed = false
 		m.RetentionPaused = m.RetentionPaused || plan.pausesRetention
 		if m.IsMerging() {
@@ -97,9 +98,8 @@ func (at *Attachments) own(ctx context.Context, t *Served, a *attachment, plan t
 	if plan.isForeign {
 		last.Stream = renameStream(a.source.Stream, address.Fold(a.name))
 	}
-	if by := a.source.Plan.By(); by != t.Meta.Plan.By() { // keys stay where the former owner has put them last
-		last.Partitioner = by
-		last.AcceptReorder = true
+	if err := last.followPartitioner(t, &a.source.Description); err != nil {
+		return err
 	}
 	return at.alterAttached(ctx, t, last)
 }

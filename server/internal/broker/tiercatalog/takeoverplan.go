@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
@@ -113,7 +114,11 @@ func (a *attachment) warnOfChanges(before, next map[string]string) {
 	keys := maps.Clone(before)
 	maps.Copy(keys, next)
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
-		if before[key] != next[key] {
+		switch {
+		case before[key] == next[key]:
+		case key == setting.PartitionerKey:
+			a.warn("%s gets other settings for its partitioner from its last owner.", a.name)
+		default:
 			a.warn("%s gets a setting of its last owner: %s=%s instead of %s.", a.name, key, cmp.Or(next[key], "default"), cmp.Or(before[key], "the default"))
 		}
 	}

@@ -41,7 +41,12 @@ const (
 	ConfigPartitioner = ConfigPrefix + "partitioner"
 	ConfigSubjects    = ConfigPrefix + "subjects"
 	ConfigWindow      = ConfigPrefix + "duplicate.window"
+	// ConfigPartitionerSettings has the result of partitioning.Settings.Stored, or TooLarge.
+	ConfigPartitionerSettings = ConfigPartitioner + ".settings"
 )
+
+// TooLarge takes the place of a value that Kafka's protocol cannot carry.
+const TooLarge = "(too large)"
 
 // State is what a topic stores about its mirror. Its slices are by partition, and are never changed in place.
 type State struct {

@@ -15,10 +15,8 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/system/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
-	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/declarative"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
-	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
@@ -65,7 +63,7 @@ func (p *localPlugin) Start(ctx context.Context) error {
 		p.stop = store.Close
 	default:
 		planner, _ := declarative.New(p.spec.Name)
-		p.instance.Partitioner = localPartitioner{planner}
+		p.instance.Partitioner = launch.DirectPartitioner{Partitioner: planner}
 		p.stop = p.instance.Partitioner.Close
 	}
 	return p.spec.OnUp(ctx, &p.instance)
@@ -79,14 +77,6 @@ func (p *localPlugin) Run(ctx context.Context) error {
 
 func (*localPlugin) Status() host.Status { return host.Status{State: host.StateReady} }
 func (*localPlugin) Unfit() bool         { return false }
-
-type localPartitioner struct{ partitioner.Partitioner }
-
-func (localPartitioner) AssignWithin(context.Context, time.Duration, partitioner.AssignRequest, []partition.ID) error {
-	return errors.ErrUnsupported
-}
-
-func (localPartitioner) Close() error { return nil }
 
 // start returns the roster of a single broker, and its topic jobs.
 func start(t *testing.T) (*roster.Roster, *broker.Topic) {

@@ -22,6 +22,9 @@ func (c *conn) handleAdmin(cmd *line.Command) {
 		return
 	}
 	call := service.Call{Request: r, Text: command.Redacted(cmd), Forwarder: sessionForwarder{c, cmd}, IsForwarded: c.opt.Relay}
+	if cmd.Payload != nil { // the line has only a size, so the service spells and checks the request
+		call.Text = ""
+	}
 	result, err := c.client.Administer(c.ctx, call)
 	switch result := result.(type) {
 	case answeredByRelay:

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -76,4 +77,22 @@ func lookup(env []string, name string) (value string) {
 		}
 	}
 	return value
+}
+
+// DataDir returns the data directory of a server that is started without flags in an environment.
+func DataDir(env []string) (string, error) {
+	l := newLoader()
+	l.home = home(lookup(env, "HOME"))
+	for _, k := range l.keys {
+		l.values.SetDefault(k.name, k.def)
+	}
+	if file := l.home.path("config", findFile(env), l.fault); file != "" {
+		l.readFile(file)
+	}
+	l.readEnv(env)
+	dir := l.home.path("data", l.values.GetString("data"), l.fault)
+	if len(l.faults) > 0 {
+		return "", errors.New(strings.Join(l.faults, "; "))
+	}
+	return dir, nil
 }

@@ -28,12 +28,28 @@ type Plugins struct {
 
 // Plugin is a plugin of a third party.
 type Plugin struct {
-	SHA256 []string        // accepted hashes of the executable, in hexadecimal
+	SHA256 []string        // accepted hashes of the executable, in hexadecimal; empty: it is installed in the data directory
 	Config json.RawMessage // a JSON object; empty: none
 }
 
 // pluginKinds are the kinds of plugins there are.
 func pluginKinds() []string { return []string{"storage", "partitioner", "metadata", "objects", "auth"} }
+
+// IsInstallable reports whether plugins of a kind can be installed in the data directory. Topics select these kinds, whereas
+// the configuration selects the others.
+func IsInstallable(kind string) bool { return kind == "storage" || kind == "partitioner" }
+
+// HasHashes reports whether a plugin is configured with a hash, and thus needs Dir.
+func (p *Plugins) HasHashes() bool {
+	for _, named := range p.Named {
+		for _, one := range named {
+			if len(one.SHA256) > 0 {
+				return true
+			}
+		}
+	}
+	return false
+}
 
 // pluginName bounds a name: it is part of a file's name, of a socket's path, and of a topic's setting.
 func pluginName() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,23}$`) }
@@ -44,7 +60,8 @@ func sha256Text() *regexp.Regexp { return regexp.MustCompile(`^[0-9a-fA-F]{64}$`
 func pluginKeys() []key {
 	return []key{
 		{"plugins.dir", "", "", "Directory of third-party plugins, named trunkline-plugin-<kind>-<name>. " +
-			"A plugin starts only if plugins.<kind>.<name>.sha256 matches its file. It receives plugins.<kind>.<name>.config.",
+			"A plugin starts only if plugins.<kind>.<name>.sha256 matches its file. It receives plugins.<kind>.<name>.config. " +
+			"A plugin that trunkline plugin install has put into the data directory needs neither this option nor sha256.",
 			parsed("a directory or empty", func(c *Config, s string) error {
 				c.Plugins.Dir = s
 				if strings.ContainsRune(s, 0) {
@@ -69,7 +86,7 @@ func (r *fileReader) readPlugins(kind string, group *yaml.Node) {
 		return
 	}
 	for _, name := range slices.Sorted(maps.Keys(named)) {
-		p, err := readPlugin(name, named[name])
+		p, err := readPlugin(kind, name, named[name])
 		if err != nil {
 			r.faultAt(named[name].Line, "plugins.%s.%s: %v", kind, clipped(name), err)
 			continue
@@ -83,7 +100,7 @@ func (r *fileReader) readPlugins(kind string, group *yaml.Node) {
 
 func clipped(s string) string { return fmt.Sprintf("%.64s", s) }
 
-func readPlugin(name string, node yaml.Node) (Plugin, error) {
+func readPlugin(kind, name string, node yaml.Node) (Plugin, error) {
 	var p Plugin
 	if !pluginName().MatchString(name) {
 		return p, errors.New("a plugin's name has 1 to 24 lowercase letters, digits, - and _, and begins with a letter or digit")
@@ -103,8 +120,11 @@ func readPlugin(name string, node yaml.Node) (Plugin, error) {
 	if err := dec.Decode(&said); err != nil && !errors.Is(err, io.EOF) {
 		return p, errors.New("it accepts only sha256 (a string or a list of strings), config (a mapping), config_file and config_variable")
 	}
-	if p.SHA256, err = readPins(said.SHA256); err != nil {
-		return p, err
+	hasConfig := said.Config != nil || said.ConfigFile != "" || said.ConfigVariable != ""
+	if isInstalled := said.SHA256.IsZero() && hasConfig && IsInstallable(kind); !isInstalled {
+		if p.SHA256, err = readPins(said.SHA256); err != nil {
+			return p, err
+		}
 	}
 	if said.ConfigFile != "" {
 		text, err := smallfile.Read(said.ConfigFile)
@@ -127,6 +147,16 @@ func readPlugin(name string, node yaml.Node) (Plugin, error) {
 		}
 	}
 	return p, nil
+}
+
+// PluginConfig returns a JSON object in the form that the same configuration has after it was read from a file, so that
+// both have one digest.
+func PluginConfig(text string) (json.RawMessage, error) {
+	var object map[string]any
+	if yaml.Unmarshal([]byte(text), &object) != nil || object == nil { // its error may repeat a secret
+		return nil, errors.New("it is not a JSON object")
+	}
+	return json.Marshal(object)
 }
 
 // readPins reads one hash or several: while an executable is being exchanged, the old and the new one are right.
@@ -154,7 +184,7 @@ func (l *loader) applyPlugins(c *Config) {
 		return
 	}
 	c.Plugins.Named = l.plugins
-	if c.Plugins.Dir == "" {
+	if c.Plugins.HasHashes() && c.Plugins.Dir == "" {
 		l.fault("third-party plugins are configured, but plugins.dir is not set")
 	}
 }
@@ -169,7 +199,7 @@ func (c Config) Reread() (Plugins, error) {
 	l := newLoader()
 	l.readFile(c.File)
 	p.Named = l.plugins
-	if len(p.Named) > 0 && p.Dir == "" {
+	if p.HasHashes() && p.Dir == "" {
 		l.fault("third-party plugins are configured, but plugins.dir was not set when the server was started")
 	}
 	if len(l.faults) > 0 {

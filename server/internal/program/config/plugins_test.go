@@ -46,7 +46,7 @@ func TestAllErrorsOfNamedPluginsAreReported(t *testing.T) {
 	pin := strings.Repeat("0", 64)
 	for name, test := range map[string]struct{ file, says string }{
 		"no directory":         {"plugins: {partitioner: {a: {sha256: " + pin + "}}}", "plugins.dir is not set"},
-		"no hash":              {"plugins: {dir: /p, partitioner: {a: {config: {x: 1}}}}", "plugins.partitioner.a: sha256 is missing"},
+		"no hash":              {"plugins: {dir: /p, objects: {a: {config: {x: 1}}}}", "plugins.objects.a: sha256 is missing"},
 		"nothing at all":       {"plugins: {dir: /p, partitioner: {a: }}", "sha256 is missing"},
 		"a hash too short":     {"plugins: {dir: /p, partitioner: {a: {sha256: abc}}}", "not 64 hexadecimal digits"},
 		"a hash of other type": {"plugins: {dir: /p, partitioner: {a: {sha256: {x: y}}}}", "neither a text nor a list"},

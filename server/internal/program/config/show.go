@@ -61,6 +61,10 @@ func (l *loader) namedPlugins() []entry {
 		for _, name := range slices.Sorted(maps.Keys(l.plugins[kind])) {
 			p, e := l.plugins[kind][name], entry{name: "plugins." + kind + "." + name + ".sha256"}
 			e.value = p.SHA256
+			if len(p.SHA256) == 0 {
+				e.name = "plugins." + kind + "." + name + ".config"
+				e.value = map[string]any{}
+			}
 			if len(p.Config) > 0 {
 				e.comments = []string{"Its config is not shown."}
 			}

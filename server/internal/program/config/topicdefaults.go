@@ -7,8 +7,10 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/admin/request"
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 	"github.com/trunkline-mq/trunkline/protocol/topicsetting"
+	"github.com/trunkline-mq/trunkline/server/internal/program/installed"
 )
 
 // defaultsPrefix begins the keys that give a setting of topics its default.
@@ -19,6 +21,8 @@ var noDefault = map[string]string{
 	"subjects": "two topics cannot record the same subject",
 	"adopt":    "it needs the directories of one topic",
 	"kafka":    "it only stores what Kafka clients have set",
+
+	topicsetting.PartitionerKeys: "the defaults of a plugin are in plugins.partitioner.NAME.config",
 }
 
 // topicDefaultKeys returns the keys for Topics.Defaults.
@@ -55,7 +59,8 @@ func topicDefault(s topicsetting.Setting) kind {
 // whyNoDefault explains an unknown key or variable that names a setting of topics. It returns "" for any other.
 func whyNoDefault(name string) string {
 	for refused, reason := range noDefault {
-		if k := (key{name: defaultsPrefix + refused}); name == k.name || name == k.envName() {
+		isOfPartitioner := refused == topicsetting.PartitionerKeys && strings.HasPrefix(name, defaultsPrefix+partitioning.Prefix)
+		if k := (key{name: defaultsPrefix + refused}); name == k.name || name == k.envName() || isOfPartitioner {
 			return fmt.Sprintf("%s cannot be a default, because %s; set it for the topic", name, reason)
 		}
 	}
@@ -76,7 +81,7 @@ func (l *loader) checkTopicDefaults(c *Config) {
 		name := p[kind]
 		_, isPlugin := l.plugins[kind][name]
 		isIncluded := slices.Contains(strings.Split(topicsetting.Range(kind), ", "), name)
-		if name != "" && !isPlugin && !isIncluded {
+		if name != "" && !isPlugin && !isIncluded && !mayBeInstalled(c.Data, kind, name) {
 			l.faultOf(defaultsPrefix+kind, "%q is unknown; choose %s from plugins.%s", name, topicsetting.Range(kind), kind)
 		}
 	}
@@ -88,6 +93,13 @@ func (l *loader) checkTopicDefaults(c *Config) {
 		const name = defaultsPrefix + "replicas"
 		l.warnings = append(l.warnings, name+l.from(name)+" has no effect without a cluster: topics get one replica")
 	}
+}
+
+// mayBeInstalled is also true if the data directory cannot be read, which the start reports.
+func mayBeInstalled(data, kind, name string) bool {
+	list, err := installed.Read(data)
+	_, isInstalled := list.Find(kind, name)
+	return isInstalled || err != nil
 }
 
 // checkDefaultStore covers the included stores. Only the running plugin can describe another one.

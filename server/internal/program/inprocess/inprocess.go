@@ -3,15 +3,11 @@
 package inprocess
 
 import (
-	"context"
 	"log/slog"
-	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/declarative"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/jump"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 )
 
@@ -33,18 +29,9 @@ func AttachStore(inst *launch.Instance, store Store) (stop func() error) {
 
 // AttachPartitioner puts the included partitioner with a name into inst.
 func AttachPartitioner(inst *launch.Instance, name string) (stop func() error) {
-	inst.Partitioner = directPartitioner{jump.New()}
+	inst.Partitioner = launch.DirectPartitioner{Partitioner: jump.New()}
 	if planner, ok := declarative.New(name); ok {
-		inst.Partitioner = directPartitioner{planner}
+		inst.Partitioner = launch.DirectPartitioner{Partitioner: planner}
 	}
 	return inst.Partitioner.Close
 }
-
-// directPartitioner implements launch.Partitioner. The included partitioners never wait, so it needs no deadline.
-type directPartitioner struct{ partitioner.Partitioner }
-
-func (p directPartitioner) AssignWithin(ctx context.Context, _ time.Duration, r partitioner.AssignRequest, to []partition.ID) error {
-	return p.Partitioner.(partitioner.Assigner).Assign(ctx, r, to)
-}
-
-func (directPartitioner) Close() error { return nil }

@@ -3,34 +3,54 @@
 package server
 
 import (
-	"fmt"
+	"errors"
 	"path/filepath"
 
+	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
+	"github.com/trunkline-mq/trunkline/server/internal/program/installed"
 )
 
-// thirdParty returns a function with which the broker reads the list of third-party plugins from the configuration file.
+// thirdParty returns a function with which the broker reads its third-party plugins: those in the data directory, and those in
+// the configuration file, which take precedence.
 func thirdParty(cfg config.Config) func() (pluginpool.ThirdParty, error) {
 	return func() (pluginpool.ThirdParty, error) {
-		now, err := cfg.Reread()
+		configured, err := cfg.Reread()
 		if err != nil {
 			return pluginpool.ThirdParty{}, err
 		}
-		f := pluginpool.ThirdParty{Named: map[string]map[string]pluginpool.ThirdPartyPlugin{}}
-		if now.Dir != "" {
-			if f.Dir, err = filepath.Abs(now.Dir); err != nil {
-				return f, fmt.Errorf("plugins.dir %s: %w", now.Dir, err)
-			}
+		dir, dirErr := filepath.Abs(configured.Dir)
+		data, dataErr := filepath.Abs(cfg.Data)
+		list, listErr := installed.Read(data)
+		if err := errors.Join(dirErr, dataErr, listErr); err != nil {
+			return pluginpool.ThirdParty{}, err
 		}
-		for kind, named := range now.Named {
-			f.Named[kind] = map[string]pluginpool.ThirdPartyPlugin{}
+		all := pluginpool.ThirdParty{Named: map[string]map[string]pluginpool.ThirdPartyPlugin{}}
+		add := func(kind, name string, p pluginpool.ThirdPartyPlugin) {
+			if all.Named[kind] == nil {
+				all.Named[kind] = map[string]pluginpool.ThirdPartyPlugin{}
+			}
+			all.Named[kind][name] = p
+		}
+		for _, p := range list {
+			v := p.Current
+			if inFile := configured.Named[p.Kind][p.Name].Config; inFile != nil {
+				p.Config = inFile
+			}
+			add(p.Kind, p.Name, pluginpool.ThirdPartyPlugin{Path: p.Path(data, v), SHA256: []string{v.SHA256}, Version: v.Version, Config: p.Config})
+		}
+		for kind, named := range configured.Named {
 			for name, p := range named {
-				f.Named[kind][name] = pluginpool.ThirdPartyPlugin{SHA256: p.SHA256, Config: p.Config}
+				if len(p.SHA256) > 0 {
+					add(kind, name, pluginpool.ThirdPartyPlugin{Path: filepath.Join(dir, host.ExecutableName(kind, name)), SHA256: p.SHA256, Config: p.Config})
+				} else if _, isInstalled := list.Find(kind, name); !isInstalled {
+					add(kind, name, pluginpool.ThirdPartyPlugin{Config: p.Config})
+				}
 			}
 		}
-		return f, nil
+		return all, nil
 	}
 }
 

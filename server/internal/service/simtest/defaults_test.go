@@ -137,6 +137,8 @@ func TestTopicDefaultsApplyOverHTTP(t *testing.T) {
 		wantSettings(t, b, "api", "retention.time=1h cleanup=compact,delete")
 		body(client.PostForm(root+"/new-topic", url.Values{"name": {"form"}, "set.retention.time": {"7d"}, "set.cleanup": {""}}))
 		wantSettings(t, b, "form", "retention.time=7d cleanup=compact,delete")
+		body(client.PostForm(root+"/new-topic", url.Values{"name": {"pinned"}, "set.partitioner": {"jump"}, "set.partitioner.NAME": {"only=0"}}))
+		wantSettings(t, b, "pinned", "partitioner.only=0")
 		scenario.Request(t, b.Line(), "TOPIC CREATE plain cleanup=delete", "+OK plain")
 		for cleanup, warns := range map[string]bool{"compact,delete": true, "": true, "delete": false} {
 			page := body(client.Get(root + "/topics/plain/alter?was.cleanup=delete&set.cleanup=" + cleanup))

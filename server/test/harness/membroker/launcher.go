@@ -8,10 +8,8 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/host"
-	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/declarative"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
-	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim/memstore"
@@ -57,7 +55,7 @@ func (s *supervisor) Start(ctx context.Context) error {
 		if !ok {
 			return errors.ErrUnsupported
 		}
-		s.instance.Partitioner = planner{plans}
+		s.instance.Partitioner = launch.DirectPartitioner{Partitioner: plans}
 		s.stop = s.instance.Partitioner.Close
 	}
 	return s.spec.OnUp(ctx, &s.instance)
@@ -81,12 +79,3 @@ type directLink struct{}
 
 func (directLink) Send(context.Context, []byte) error { return nil }
 func (directLink) Receive(context.Context) error      { return nil }
-
-// planner is a partitioner whose plans the broker evaluates by itself.
-type planner struct{ partitioner.Partitioner }
-
-func (planner) AssignWithin(context.Context, time.Duration, partitioner.AssignRequest, []partition.ID) error {
-	return errors.ErrUnsupported
-}
-
-func (planner) Close() error { return nil }

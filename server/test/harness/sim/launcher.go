@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/bridge/nats"
 	"github.com/trunkline-mq/trunkline/plugins/host"
+	"github.com/trunkline-mq/trunkline/plugins/partitioner/jump"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
 	"github.com/trunkline-mq/trunkline/plugins/storage/memory"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
@@ -61,6 +62,9 @@ func (l *launcher) open(spec launch.Spec, inst *launch.Instance, log *slog.Logge
 		return l.openMirror(spec.Config, inst, log)
 	case spec.Kind == launch.KindBridge:
 		return l.openBridge(spec.Config, inst, log)
+	case spec.Name == "jump":
+		inst.Partitioner = launch.DirectPartitioner{Partitioner: jumpWithSettings{jump.New()}}
+		return inst.Partitioner.Close, nil
 	}
 	return inprocess.AttachPartitioner(inst, spec.Name), nil
 }

@@ -28,6 +28,10 @@ type jsonCase struct {
 	typed   string // all of it, where there is more to it; printed more than once, all objects count
 }
 
+// installTwice gives a rollback an earlier version. Like each case, it lacks its first word, trunkline.
+const installTwice = `plugin new partitioner twice --lang python > /dev/null; for i in 1 2; do echo >> trunkline-plugin-partitioner-twice; ` +
+	`trunkline plugin install trunkline-plugin-partitioner-twice --data "$DATA" --json; done; `
+
 // jsonCases has every command that prints JSON, in an order in which they work.
 func jsonCases() []jsonCase {
 	return []jsonCase{
@@ -74,6 +78,7 @@ func jsonCases() []jsonCase {
 		{"plugin install", "plugin install trunkline-plugin-partitioner-murmur2 --dir mine --json; printf '\n" +
 			"' >> trunkline-plugin-partitioner-murmur2; trunkline plugin install trunkline-plugin-partitioner-murmur2 --dir mine"},
 		{"plugin new", "plugin new partitioner begun"},
+		{"plugin rollback", installTwice + `trunkline plugin rollback --data "$DATA"`},
 		{"plugin test", "plugin test murmur2 --kind partitioner --match 'says what it is'"},
 		{"bridge ls", "bridge ls"},
 		{"bridge info", "bridge info away"},
@@ -165,6 +170,7 @@ func withoutGroups(t *testing.T) string {
 // The test runs the commands with --json, and compares the keys and types of their output with shapesFile.
 func TestJSONKeepsItsKeys(t *testing.T) {
 	t.Parallel()
+	harness.RequirePython(t, harness.Python)
 	s := harness.StartIn(t, []string{"TRUNKLINE_BRIDGES=[{name: away, nats: 127.0.0.1:1, import: [{stream: S, to: t}]}]"})
 	console := harness.NewConsole(t, s.Client)
 	console.Set("DATA", s.Data)

@@ -3,6 +3,8 @@ package plugins
 import (
 	"bytes"
 	"context"
+	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,10 +18,16 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 )
 
-// page is where authors begin.
-const page = root + "/plugins/AUTHORING.md"
+// The pages for authors and for operators.
+const (
+	authoringPage = root + "/plugins/AUTHORING.md"
+	guidePage     = root + "/docs/guides/plugins.md"
+)
 
 var fence = regexp.MustCompile("(?ms)^```(\\w+)(?: ([^\n]*))?\n(.*?)^```$")
+
+// exitCode ends the output of a command that fails.
+var exitCode = regexp.MustCompile(`\n\[\d+\]\n?$`)
 
 // author is somebody who follows the page in an empty directory.
 type author struct {
@@ -29,7 +37,14 @@ type author struct {
 	wg  sync.WaitGroup
 }
 
-func TestAuthoringGuideWorksAsWritten(t *testing.T) {
+func TestAuthoringGuideWorksAsWritten(t *testing.T) { followPage(t, authoringPage) }
+
+func TestPluginGuideWorksAsWritten(t *testing.T) {
+	harness.RequirePython(t, harness.Python)
+	followPage(t, guidePage)
+}
+
+func followPage(t *testing.T, page string) {
 	text, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
@@ -51,22 +66,21 @@ func TestAuthoringGuideWorksAsWritten(t *testing.T) {
 			}
 		}
 	}
-	if commands < 12 {
+	if commands < 10 {
 		t.Errorf("the page has only %d commands", commands)
 	}
 }
 
-func TestAuthoringGuideShowsTheExample(t *testing.T) {
-	text, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	code, err := os.ReadFile(root + "/plugins/sdk/examples/prefix/main.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !bytes.Contains(text, append([]byte("```go main.go\n"), append(code, "```\n"...)...)) {
-		t.Error("main.go of the page and plugins/sdk/examples/prefix differ")
+func TestGuidesShowTheExamples(t *testing.T) {
+	for page, example := range map[string]string{authoringPage: "prefix", guidePage: "pins"} {
+		text, pageErr := os.ReadFile(page)
+		code, codeErr := os.ReadFile(root + "/plugins/sdk/examples/" + example + "/main.go")
+		if err := errors.Join(pageErr, codeErr); err != nil {
+			t.Fatal(err)
+		}
+		if !bytes.Contains(text, append([]byte("main.go\n"), append(code, "```\n"...)...)) {
+			t.Errorf("main.go of %s and plugins/sdk/examples/%s differ", page, example)
+		}
 	}
 }
 
@@ -81,7 +95,7 @@ func (a *author) follow(block string) int {
 			a.start(background)
 			continue
 		}
-		got := a.run(command)
+		got := a.run(command, exitCode.MatchString(want))
 		if want = strings.TrimSuffix(want, "\n"); !harness.Matches(want, strings.TrimSuffix(got, "\n")) && want != "" {
 			a.t.Fatalf("$ %s\nprinted\n%s\nand the page says\n%s", command, got, want)
 		}
@@ -89,12 +103,15 @@ func (a *author) follow(block string) int {
 	return n
 }
 
-// run runs a command in a shell, and returns what it printed.
-func (a *author) run(command string) string {
+// run runs a command in a shell, and returns what it printed. The output of a command that must fail ends with its exit code.
+func (a *author) run(command string, mustFail bool) string {
 	a.t.Helper()
 	cmd := exec.Command("bash", "-c", command)
 	cmd.Dir, cmd.Env = a.dir, a.env
 	out, err := cmd.CombinedOutput()
+	if mustFail {
+		return fmt.Sprintf("%s[%d]\n", out, cmd.ProcessState.ExitCode())
+	}
 	if err != nil {
 		a.t.Fatalf("$ %s\n%v\n%s", command, err, out)
 	}

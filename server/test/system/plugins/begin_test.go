@@ -202,7 +202,7 @@ func TestInstallRejectsFileThatIsNotAPlugin(t *testing.T) {
 		"no kind there is":              {append(sound[:1:1], "--kind", "bridge", "--name", "prefix", "--dir", good), 2, "storage, partitioner or metadata"},
 		"a directory others may change": {append(sound, "--name", "prefix", "--dir", open), 1, "mode 0777"},
 		"no directory":                  {append(sound, "--name", "prefix", "--dir", filepath.Join(dir, "nowhere")), 1, "no such file or directory"},
-		"no directory named":            {append(sound, "--name", "prefix"), 2, "--dir"},
+		"no directory named":            {append(sound, "--name", "prefix"), 1, "--data"},
 		"no name":                       {append(sound, "--dir", good), 2, "--name"},
 		"no file":                       {[]string{filepath.Join(dir, "trunkline-plugin-partitioner-none"), "--dir", good}, 1, "no such file"},
 		"a directory for a file":        {[]string{good, "--kind", "partitioner", "--name", "prefix", "--dir", good}, 1, "not a regular file"},

@@ -300,10 +300,11 @@ func TestPublishesFailOnPartitionerStartErrorOrTimeout(t *testing.T) {
 	}
 }
 
-func TestKeyPlacementSurvivesServerRestart(t *testing.T) {
+// A broker that has lost the topic's configuration, for example with its disk, has only the one in its file.
+func TestKeyPlacementSurvivesRestartWithoutTheAcceptedConfiguration(t *testing.T) {
 	t.Parallel()
 	shelf := newShelf(t)
-	e := shelf.put("partitioner", "prefix", built("prefix"), "")
+	e := shelf.put("partitioner", "prefix", built("prefix"), `{separator: ":"}`)
 	s := shelf.serve()
 	l := s.Dial()
 	ask(t, l, "TOPIC CREATE t partitions=8 partitioner=prefix", "+OK t")
@@ -313,6 +314,9 @@ func TestKeyPlacementSurvivesServerRestart(t *testing.T) {
 		e.config = config
 		shelf.save()
 		s.Term()
+		if err := os.RemoveAll(filepath.Join(s.Data, "partitioners.json")); err != nil {
+			t.Fatal(err)
+		}
 		s.Restart()
 		l = s.Dial()
 	}
@@ -320,7 +324,7 @@ func TestKeyPlacementSurvivesServerRestart(t *testing.T) {
 	wantRefusal(t, l.Ask("SEND t#plain x"), "PARTITIONER_UNAVAILABLE", "would move keys", "restore file and configuration", "accept_reorder=true")
 	wantDoctor(t, s, "partitioner/prefix places no keys of topic t")
 	send(t, l, "SEND t/0 x")
-	restart(`{separator: ":"}`) // another configuration with the same answers
+	restart(`{separator: ":"}`)
 	if got := send(t, l, "SEND t#u0:cart x"); where(got) != where(first[0]) {
 		t.Errorf("%q after %q", got, first[0])
 	}

@@ -81,8 +81,9 @@ func (m *member) run(command string, code int, texts ...string) {
 
 func TestBrokersThatDifferMoveNoKey(t *testing.T) {
 	t.Parallel()
+	const colon, slash = `{separator: ":"}`, "{separator: /}"
 	b := startCluster(t, func(id int, s *shelf) {
-		s.put("partitioner", "prefix", built("prefix"), map[int]string{2: "{separator: /}"}[id])
+		s.put("partitioner", "prefix", built("prefix"), []string{colon, slash, colon}[id-1])
 	})
 	b[0].ok("TOPIC CREATE t partitions=8 partitioner=prefix")
 	// Before the first record.
@@ -93,7 +94,7 @@ func TestBrokersThatDifferMoveNoKey(t *testing.T) {
 	b[0].run("plugin ls", 0, "partitioner/prefix differs in its configuration")
 	b[0].run("plugin info partitioner/prefix --json", 0, `"in":"configuration","brokers":[[1,3],[2]]`, `"broker":3,"kind"`)
 	b[1].run("pub t --key u0:cart x", 1, "would move keys")
-	b[1].configure("")
+	b[1].configure(colon)
 	b[1].run("plugin reload partitioner/prefix", 0, "left out: broker 1, broker 3")
 	wantDoctor(t, b[1].Server, "")
 
@@ -107,26 +108,26 @@ func TestBrokersThatDifferMoveNoKey(t *testing.T) {
 			t.Errorf("the keys went to %q, and now to %q", first, got)
 		}
 	}
-	// A reload fails at the second broker.
-	for i, config := range []string{`{separator: ":"}`, "{separator: /}", `{separator: ":"}`} {
+	// The second broker's file has another change than the others.
+	for i, config := range []string{"", slash, ""} {
 		b[i].configure(config)
 	}
 	third := info(t, b[2].Dial(), "partitioner/prefix").PID
-	b[2].run("plugin reload partitioner/prefix --all", 1,
-		"broker 1: reloaded\nbroker 2: failed\nbroker 3: left out\n", "stopped at broker 2", "would move keys")
+	b[2].run("plugin reload partitioner/prefix --all --accept-reorder", 1, "differs on broker 2", "nothing was changed")
 	if info(t, b[2].Dial(), "partitioner/prefix").PID != third {
 		t.Error("the third broker has reloaded its plugin")
 	}
 	for _, m := range b {
 		same(m)
 	}
-	// It starts with that configuration. Then the upgrade is completed.
+	// It starts with that file. Then the change is completed.
 	b[1].broker.Stop()
 	b[1].broker.Start()
 	connected(t, b)
-	wantDoctor(t, b[0].Server, "broker 2: partitioner/prefix places no keys of topic t")
-	b[1].configure(`{separator: ":"}`)
-	b[0].run("plugin reload partitioner/prefix --all --json", 0, `{"reloaded":[1,2,3]}`)
+	same(b[1])
+	wantDoctor(t, b[0].Server, "broker 1,2,3: partitioner/prefix runs with a different configuration")
+	b[1].configure("")
+	b[0].run("plugin reload partitioner/prefix --all --accept-reorder --json", 0, `{"reloaded":[1,2,3]}`)
 	for _, m := range b {
 		same(m)
 	}
@@ -174,7 +175,7 @@ func TestEveryRunningBrokerNeedsACalledPartitioner(t *testing.T) {
 	produceOne(t, b[2].Server, "t#anna:cart") // it turns to another broker
 	b[2].put("partitioner", "prefix", built("prefix"), "{separator: /}")
 	b[2].save()
-	wantRefusal(t, b[2].ask("PLUGIN RELOAD partitioner/prefix"), "PLUGIN_NOT_REPLACED", "would move keys")
+	wantRefusal(t, b[2].ask("PLUGIN RELOAD partitioner/prefix"), "PLUGIN_NOT_REPLACED", "1 of 1 sampled keys of t")
 	b[2].configure("")
 	b[2].ok("PLUGIN RELOAD partitioner/prefix")
 	if got := b[2].ok("SEND t#anna:cart x"); where(got) != at {

@@ -235,7 +235,7 @@ func TestContractViolationsAreDetected(t *testing.T) {
 			shelf.byName["liar"].config = "{}"
 			shelf.save()
 			if lie != "count" { // that one speaks the protocol by itself
-				ask(t, l, "PLUGIN RELOAD partitioner/liar", "+OK partitioner/liar")
+				ask(t, l, "PLUGIN RELOAD partitioner/liar accept_reorder=true", "+OK partitioner/liar")
 				ask(t, l, "TOPIC CREATE u partitions=4 partitioner=liar", "+OK u")
 				if got := send(t, l, "SEND u#k x"); !strings.HasPrefix(got, "+OK u/0@") {
 					t.Error(got)

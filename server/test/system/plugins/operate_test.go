@@ -112,8 +112,13 @@ func TestReloadUsesCurrentlyConfiguredFile(t *testing.T) {
 		t.Errorf("it failed at %q, after %q; between %s and now", failed.LastErrorAt, before.LastErrorAt, began)
 	}
 	send(t, l, "SEND t#k x")
-	// A configuration with faults changes nothing.
 	e.write(t, string(sound))
+	shelf.save()
+	ask(t, l, "PLUGIN RELOAD partitioner/prefix", "+OK partitioner/prefix")
+	if now := info(t, l, "partitioner/prefix"); now.PID == before.PID || now.LastError != failed.LastError || now.LastErrorAt != failed.LastErrorAt {
+		t.Errorf("after a good reload: %+v; it failed as %+v", now, failed)
+	}
+	// A configuration with faults changes nothing.
 	e.config = "yes"
 	shelf.save()
 	if got := l.Ask("PLUGIN RELOAD partitioner/prefix"); !strings.HasPrefix(got, "-ERR BAD_SETTING ") || !strings.Contains(got, "plugins.partitioner.prefix") {
@@ -128,9 +133,6 @@ func TestReloadUsesCurrentlyConfiguredFile(t *testing.T) {
 	e.config = "{separator: /}"
 	shelf.save()
 	ask(t, l, "PLUGIN RELOAD partitioner/prefix", "+OK partitioner/prefix")
-	if now := info(t, l, "partitioner/prefix"); now.PID == before.PID || now.LastError != failed.LastError || now.LastErrorAt != failed.LastErrorAt {
-		t.Errorf("after a good reload: %+v; it failed as %+v", now, failed)
-	}
 	ask(t, l, "TOPIC CREATE u partitions=16 partitioner=prefix", "+OK u")
 	if one, two := where(send(t, l, "SEND u#a/b x")), where(send(t, l, "SEND u#a/d x")); one != two {
 		t.Errorf("with the new separator: %s and %s", one, two)
@@ -154,7 +156,7 @@ func TestAnswersThatChangeWithAReloadAreRefused(t *testing.T) {
 	e.config = "{separator: /}" // now all of them go to one partition
 	shelf.save()
 	before, at := info(t, l, "partitioner/prefix"), where(send(t, l, "SEND t#a/1 x"))
-	wantRefusal(t, l.Ask("PLUGIN RELOAD partitioner/prefix"), "PLUGIN_NOT_REPLACED", "topic t", "of 16 sampled", "accept_reorder=true")
+	wantRefusal(t, l.Ask("PLUGIN RELOAD partitioner/prefix"), "PLUGIN_NOT_REPLACED", "16 of 16 sampled keys of t", "--accept-reorder")
 	if now := info(t, l, "partitioner/prefix"); now.PID != before.PID || where(send(t, l, "SEND t#a/1 x")) != at {
 		t.Errorf("%+v became %+v, or the key has moved", before, now)
 	}

@@ -27,7 +27,7 @@ func play(t *testing.T, console *harness.Console, session string) {
 	console.Play(t, harness.Steps(t, session), strings.NewReplacer())
 }
 
-// TestManualSwapsInAPythonPartitioner runs the same conformance suite with Debian's Python modules.
+// TestPluginGuideWorksAsWritten runs the same conformance suite with Debian's Python modules.
 func TestPythonPartitionerPassesWithModulesOfPyPI(t *testing.T) {
 	t.Parallel()
 	python, err := filepath.Abs(root + "/bin/tools/python/bin/python3")
@@ -37,7 +37,7 @@ func TestPythonPartitionerPassesWithModulesOfPyPI(t *testing.T) {
 	harness.RequirePython(t, python)
 	play(t, pythonConsole(t, ""), `$ sed -i '1s,.*,#!`+python+`,' $FILE && trunkline plugin test $FILE
 …
-partitioner/mine: all 13 cases passed
+partitioner/mine: all 15 cases passed
 `)
 }
 

@@ -74,7 +74,7 @@ func (l *ledger) produce(t *testing.T, id int, s *harness.Server) {
 		tick := time.Tick(10 * time.Millisecond)
 		for n := 0; !l.stop.Load(); n++ {
 			value := fmt.Sprint("producer ", id, " ", n)
-			err := p.Produce(t.Context(), fmt.Sprintf("t#u%d:%d", n%97, n%5), &trunkline.Message{Value: []byte(value)}, func(_ trunkline.Ack, err error) {
+			err := p.Produce(t.Context(), fmt.Sprintf("t#u%d/:%d", n%97, n%5), &trunkline.Message{Value: []byte(value)}, func(_ trunkline.Ack, err error) {
 				if l.note(value, true); err != nil {
 					t.Errorf("%s: %v", value, err)
 				}
@@ -110,7 +110,7 @@ func (l *ledger) send(t *testing.T, id int, s *harness.Server) {
 		for n := 0; err == nil && !l.stop.Load(); n++ {
 			value, answer := fmt.Sprint("by hand ", id, " ", n), ""
 			_ = nc.SetDeadline(time.Now().Add(harness.Patience))
-			if _, err = fmt.Fprintf(nc, "SEND t#u%d:x %s\n", n%97, value); err == nil {
+			if _, err = fmt.Fprintf(nc, "SEND t#u%d/:x %s\n", n%97, value); err == nil {
 				answer, err = in.ReadString('\n')
 			}
 			acked := strings.HasPrefix(answer, "+OK ")

@@ -163,7 +163,7 @@ func create[R request.Admin](c *call, parse parser[R], example string) *errcode.
 		Name     string   `json:"name"`
 		Settings settings `json:"settings"`
 	}
-	if err := c.decode(&body, example); err != nil {
+	if err := c.decodeSettings(&body, example); err != nil {
 		return err
 	}
 	if body.Name == "" {
@@ -171,7 +171,7 @@ func create[R request.Admin](c *call, parse parser[R], example string) *errcode.
 	}
 	r, invalid := parse(body.Name, body.Settings)
 	if invalid != nil {
-		return cmp.Or(c.gate.Service.CheckWords(body.Name), c.gate.Service.CheckWords(body.Settings...), invalid)
+		return cmp.Or(c.gate.Service.CheckWords(body.Name), c.gate.Service.CheckWords(request.Abridged(body.Settings)...), invalid)
 	}
 	if _, err := c.client.Administer(c.r.Context(), service.Call{Request: r}); err != nil {
 		return err
@@ -185,14 +185,14 @@ func alter[R request.Admin](c *call, name string, parse parser[R], example strin
 	var body struct {
 		Settings settings `json:"settings"`
 	}
-	if err := c.decode(&body, example); err != nil {
+	if err := c.decodeSettings(&body, example); err != nil {
 		return err
 	}
 	if len(body.Settings) == 0 {
 		return errcode.New(errcode.BadArgs, "the body has no settings", "send JSON such as "+example)
 	}
 	r, invalid := parse(name, body.Settings)
-	if err := cmp.Or(c.gate.Service.CheckWords(name), c.gate.Service.CheckWords(body.Settings...), invalid); err != nil {
+	if err := cmp.Or(c.gate.Service.CheckWords(name), c.gate.Service.CheckWords(request.Abridged(body.Settings)...), invalid); err != nil {
 		return err
 	}
 	return c.run(r)

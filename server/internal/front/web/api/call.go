@@ -20,12 +20,19 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/admin/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
-// jsonBytesMax limits a body in JSON.
-const jsonBytesMax = 64 << 10
+const (
+	// jsonBytesMax limits a body in JSON.
+	jsonBytesMax = 64 << 10
+	// settingsBytesMax limits a body with settings. It has room for a partitioner's settings in which every character is escaped.
+	settingsBytesMax = 2 << 20
+	// settingsCopies is how often such a body is in memory while it is decoded.
+	settingsCopies = 6
+)
 
 // call is one request for a route.
 type call struct {
@@ -120,7 +127,24 @@ func (c *call) body(bytesMax int, tooLarge *errcode.Error) ([]byte, *errcode.Err
 
 // decode reads a body like example into a struct.
 func (c *call) decode(into any, example string) *errcode.Error {
-	data, fault := c.body(jsonBytesMax, errcode.New(errcode.TooLarge, fmt.Sprintf("the body has more than %d bytes", jsonBytesMax), "split the request"))
+	return c.decodeUpTo(jsonBytesMax, into, example)
+}
+
+// decodeSettings is decode for a body with settings. A large one counts towards the memory budget.
+func (c *call) decodeSettings(into any, example string) *errcode.Error {
+	size := settingsBytesMax
+	if c.r.ContentLength >= 0 {
+		size = int(min(c.r.ContentLength, settingsBytesMax))
+	}
+	ctx := c.r.Context()
+	if size > jsonBytesMax && budget.FromContext(ctx).Wait(ctx, settingsCopies*size) != nil {
+		return web.Ended(c.r, budget.ErrFull)
+	}
+	return c.decodeUpTo(settingsBytesMax, into, example)
+}
+
+func (c *call) decodeUpTo(bytesMax int, into any, example string) *errcode.Error {
+	data, fault := c.body(bytesMax, errcode.New(errcode.TooLarge, fmt.Sprintf("the body has more than %d bytes", bytesMax), "split the request"))
 	if fault != nil {
 		return fault
 	}

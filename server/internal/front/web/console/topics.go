@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/admin/words"
 	"github.com/trunkline-mq/trunkline/internal/payload/natsbucket"
 	"github.com/trunkline-mq/trunkline/internal/rules/access"
+	"github.com/trunkline-mq/trunkline/internal/rules/partitioning"
 	"github.com/trunkline-mq/trunkline/internal/rules/setting"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -195,9 +197,35 @@ func (v *visit) fields(t topicRow) (all []field) {
 			f.Value, f.Was = strings.TrimSpace(v.r.Form.Get("set."+s.Key)), v.r.Form.Get("was."+s.Key)
 		}
 		f.Fixed = t.Name != "" && (s.Fixed || !v.client.May(service.Alter, service.Topic(t.Name)))
+		if s.Key == topicsetting.PartitionerKeys {
+			f.Range = "name=value, as in separator=/; an empty value removes the setting"
+			f.Effect += describePartitionerSettings(t.Settings)
+		}
 		all = append(all, f)
 	}
 	return all
+}
+
+// describePartitionerSettings returns a sentence with the settings of the partitioner in a listing, or "".
+func describePartitionerSettings(listing map[string]any) string {
+	var all []string
+	for _, key := range slices.Sorted(maps.Keys(listing)) {
+		if name, ok := strings.CutPrefix(key, partitioning.Prefix); ok {
+			all = append(all, name+"="+partitioning.Describe(listing[key]))
+		}
+	}
+	if all == nil {
+		return ""
+	}
+	return " This topic has " + strings.Join(all, " ") + "."
+}
+
+// word returns the field as key=value.
+func (f *field) word() string {
+	if f.Key == topicsetting.PartitionerKeys {
+		return partitioning.Prefix + strings.TrimPrefix(f.Value, partitioning.Prefix)
+	}
+	return f.Key + "=" + f.Value
 }
 
 // edited returns the fields with new values, and these as key=value. An emptied field gets its default.
@@ -205,7 +233,7 @@ func edited(all []field) (changes []field, settings []string) {
 	for _, f := range all {
 		if f.Value != f.Was {
 			f.Value = cmp.Or(f.Value, f.Default)
-			changes, settings = append(changes, f), append(settings, f.Key+"="+f.Value)
+			changes, settings = append(changes, f), append(settings, f.word())
 		}
 	}
 	return changes, settings
