@@ -43,7 +43,7 @@ func (r PlanRequest) Check() error {
 // ErrRefused is a partitioner's "not for this topic". It keeps its identity across the wire.
 var ErrRefused = errors.New("REFUSED: the partitioner does not serve this topic")
 
-// Configurable is what a partitioner is besides, if topics may give it settings. Calls may run concurrently.
+// Configurable is implemented by a partitioner that takes settings from topics. Calls may run concurrently.
 type Configurable interface {
 	// WithSettings returns the partitioner for the topics that have these settings, and does not change its receiver,
 	// which serves the topics without any. The names lack the prefix "partitioner.", and no value is empty. An error

@@ -49,7 +49,7 @@ func TestLateAnswersAreAwaitedAndThenReportedOnceAsLate(t *testing.T) {
 	}
 }
 
-// picky accepts the topics with at least some partitions, and applies its settings as told.
+// picky refuses topics with too few partitions. Its fields select how it handles settings.
 type picky struct {
 	jump.Partitioner
 	least     int32

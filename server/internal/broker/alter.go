@@ -21,7 +21,7 @@ type Alteration struct {
 	Settings func(s *setting.Topic) *errcode.Error
 	Repartitioning
 	Partitions   int32           // 0: no change
-	Chosen       ChosenReplicas  // of the new partitions
+	Chosen       ChosenReplicas  // the replicas of the new partitions
 	AcceptDelete bool            // tier=off may delete the uploaded records
 	Stream       json.RawMessage // replaces that of catalog.Topic; nil: no change
 	DryRun       bool            // the change is only checked

@@ -1,5 +1,5 @@
-// Command trunkline-plugin-partitioner-pins is a partitioner for Trunkline that pins tenants to partitions. A key's tenant
-// is its part before the first slash. The topic setting partitioner.pins has the table, and other tenants are hashed.
+// Command trunkline-plugin-partitioner-pins pins tenants to partitions. A key's tenant is its part before the first
+// slash. The topic setting partitioner.pins has the table, and other tenants are hashed.
 package main
 
 import (

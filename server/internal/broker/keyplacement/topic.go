@@ -29,7 +29,7 @@ type Topic struct {
 	set      *Set
 	trusted  atomic.Pointer[pluginpool.Process] // it has the reference's digests, and has matched the sample
 	spare    sync.Pool                          // holds *[]partition.ID
-	told     map[int32]told                     // by broker; used only by Set.Run
+	told     map[int32]told                     // the sample last sent to each broker; only Set.Run uses it
 
 	mu        sync.Mutex
 	reference catalog.Digests

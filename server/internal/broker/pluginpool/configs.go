@@ -29,7 +29,7 @@ type configuration struct {
 // partitioners has the running partitioners. Pool.mu guards it.
 type partitioners struct {
 	all    []*Partitioner
-	listed map[string]*Partitioner // by name; operators see it, and new topics get its configuration
+	listed map[string]*Partitioner // for each name, the one that operators see and whose configuration new topics get
 	slots  int                     // the last launch.Spec.Slot
 }
 

@@ -33,7 +33,7 @@ func restarted(t *testing.T, dir, secret string, inFile *string) *Pool {
 func TestTopicKeepsItsConfigurationWhateverTheFileSays(t *testing.T) {
 	const accepted, changed = `{"a":1}`, `{"a":2}`
 	for name, c := range map[string]struct {
-		secret string // of the broker after its restart
+		secret string // the cluster secret after the broker's restart
 		named  string // the secret and the configuration in the digest that the topic then names; empty: it is deleted
 		want   string
 	}{

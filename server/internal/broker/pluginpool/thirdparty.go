@@ -39,7 +39,7 @@ type thirdParty struct {
 	mu      sync.Mutex
 	config  ThirdParty
 	running map[pluginID]*slot // the processes that operators see
-	files   map[pluginID]file  // of the plugins, as they were found last
+	files   map[pluginID]file  // the last known state of each plugin's executable
 }
 
 // slot has the running process of one supervisor, or nil.
