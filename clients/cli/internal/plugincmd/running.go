@@ -82,8 +82,11 @@ func (s *commands) list(ctx context.Context, c *trunkline.Client, _ []string) er
 		}{plugins, versionsOf(found.brokers), found})
 	}
 	s.Printer().Plugins(plugins)
-	defer s.printComparison(found)
-	return s.printVersions(versionsOf(found.brokers))
+	if err := s.printVersions(versionsOf(found.brokers)); err != nil {
+		return err
+	}
+	s.printComparison(found)
+	return nil
 }
 
 // onBroker is a plugin of one broker.
