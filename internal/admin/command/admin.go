@@ -159,6 +159,9 @@ func (c subcommand) plugin() (request.PluginInfo, *errcode.Error) {
 func (c subcommand) reloadPlugin() (request.ReloadPlugin, *errcode.Error) {
 	accepts := slices.Contains(c.args, "accept_reorder=true")
 	c.args = slices.DeleteFunc(c.args, func(arg string) bool { return arg == "accept_reorder=true" || arg == "accept_reorder=false" })
+	if slices.ContainsFunc(c.args, func(arg string) bool { return strings.HasPrefix(arg, "accept_reorder") }) {
+		return request.ReloadPlugin{}, errcode.New(errcode.BadSetting, "accept_reorder needs the value true or false", "write accept_reorder=true")
+	}
 	p, err := c.plugin()
 	if err == nil && accepts && p.Kind != "partitioner" {
 		err = errcode.New(errcode.BadArgs, "accept_reorder applies only to partitioners", "leave it out")

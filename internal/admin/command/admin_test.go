@@ -50,6 +50,7 @@ func TestParseAdminRefusesBadArguments(t *testing.T) {
 		"TOPIC ALTER a storage=memory":           errcode.BadSetting,
 		"TOPIC ALTER a adopt=true":               errcode.BadSetting,
 		"TOPIC ALTER a accept_reorder=yes":       errcode.BadSetting,
+		"PLUGIN RELOAD a/b accept_reorder=yes":   errcode.BadSetting,
 		"TOPIC TRIM a@1":                         errcode.BadAddress,
 		"COMMITTED":                              errcode.BadArgs,
 		"GROUP SEEK":                             errcode.BadArgs,
